@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def pause_s(failures: int, first_s: float, longest_s: float, growth: float = 2.0) -> float:
+def backoff_delay_s(failures: int, first_s: float, longest_s: float, growth: float = 2.0) -> float:
     """The pause after ``failures`` in a row: ``first_s`` after one, then ``growth`` times as long each time."""
     # The exponent is limited, because a float overflows after some thousand failures.
     return min(first_s * growth ** min(failures - 1, 64), longest_s)
@@ -20,10 +20,10 @@ class Backoff:
         self.growth: float = growth
         self.failures: int = 0
 
-    def next(self) -> float:
+    def next_delay_s(self) -> float:
         """Count a failure, and return the pause before the next attempt."""
         self.failures += 1
-        return pause_s(self.failures, self.first_s, self.longest_s, self.growth)
+        return backoff_delay_s(self.failures, self.first_s, self.longest_s, self.growth)
 
     def reset(self) -> None:
         """Begin again with the first pause."""

@@ -11,7 +11,7 @@ from inspect import iscoroutinefunction
 from typing import Any, ClassVar, TypeVar
 
 from .lanes.alarm import Alarm
-from .lanes.lane import Lane, refuse
+from .lanes.lane import Lane, refuse_unknown_message
 from .lanes.stream import Frame
 from .lanes.tasks import spawn
 from .messages import AnyMessage, Message
@@ -28,11 +28,11 @@ def handles(*types: type[Message]) -> Callable[[Handler], Handler]:
     its message needs no answer. An ``async`` handler runs as a task.
     """
 
-    def mark(handler: Handler) -> Handler:
+    def mark_handler(handler: Handler) -> Handler:
         vars(handler)["handled_types"] = types
         return handler
 
-    return mark
+    return mark_handler
 
 
 class Component:
@@ -71,11 +71,11 @@ class Component:
         for task in self.tasks:
             task.cancel()
 
-    def after(self, seconds: float, callback: Callable[..., object], *arguments: object) -> asyncio.TimerHandle:
+    def call_later(self, seconds: float, callback: Callable[..., object], *arguments: object) -> asyncio.TimerHandle:
         """Call back once, after this time. ``Alarm`` is for a deadline that moves."""
         return self.loop.call_later(seconds, callback, *arguments)
 
-    def detach(self) -> None:
+    def break_reference_cycles(self) -> None:
         """Break the ended actor's cycles of references, so that its memory is freed at once.
 
         See docs/design/event-loops.md#garbage-collection.
@@ -88,11 +88,11 @@ class Component:
             if isinstance(part, Alarm):
                 part.close()
             elif isinstance(part, Component) and part.loop is loop:
-                part.detach()
+                part.break_reference_cycles()
 
     # Messages
 
-    def accept(self, lane: Lane) -> None:
+    def accept_lane(self, lane: Lane) -> None:
         """Receive this lane's messages, and the news of its end."""
         lane.on_message, lane.on_closed = self.on_message, self.on_lane_closed
 
@@ -107,7 +107,7 @@ class Component:
         """Give the message to its handler. A message without a handler is refused."""
         name = self.handlers.get(type(message))
         if name is None:
-            refuse(lane, request, message)
+            refuse_unknown_message(lane, request, message)
         elif name in self._async_handlers:
             self.spawn(_reply_later(getattr(self, name), lane, request, message))
         elif (answer := getattr(self, name)(lane, request, message)) is not None:

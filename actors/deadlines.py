@@ -30,7 +30,7 @@ class Deadlines(Generic[T]):
     def __len__(self) -> int:
         return len(self._items)
 
-    def note(self, who: T) -> None:
+    def schedule(self, who: T) -> None:
         """Note that this item may have a new deadline."""
         self.forget(who)
         deadline = self._deadline_of(who)
@@ -50,7 +50,7 @@ class Deadlines(Generic[T]):
         return True
 
     @property
-    def next(self) -> float | None:
+    def earliest(self) -> float | None:
         """The earliest deadline; None if no item has one."""
         while self._heap:
             deadline, number = self._heap[0]
@@ -61,10 +61,10 @@ class Deadlines(Generic[T]):
             heapq.heappop(self._heap)
         return None
 
-    def due(self, now: float) -> list[T]:
+    def pop_due(self, now: float) -> list[T]:
         """The items whose deadline has come, the earliest first. Their notes are dropped."""
         late: list[T] = []
-        while (deadline := self.next) is not None and deadline <= now:
+        while (deadline := self.earliest) is not None and deadline <= now:
             late.append(self._items[self._heap[0][1]])
             self.forget(late[-1])
         return late

@@ -117,17 +117,20 @@ KINDS: dict[str, Kind] = {kind.name: kind for kind in _ROWS}
 COMPANION_TOPICS = frozenset(kind.topic for kind in _ROWS if kind.topic)
 
 
-def placed(*placements: Placement) -> tuple[str, ...]:
+def kinds_with_placement(*placements: Placement) -> tuple[str, ...]:
     """The names of the kinds with one of these placements, in the table's order."""
     return tuple(kind.name for kind in KINDS.values() if kind.placement in placements)
 
 
-def restart_table() -> str:
+def format_restart_table() -> str:
     """The restart rules in plain words, as the Markdown table that the documents show."""
     rows = [("what exits", "restarted by", "without a pause", "longest pause", "gives up"), ("---",) * 5]
     for rule in (BY_NODE, VITAL, EXTRA, TREE):
-        rows.append((", ".join(f"`{kind.name}`" for kind in _ROWS if kind.restart is rule), *rule.in_words()))
-    rows += [("a task of one mirror", *MIRROR_JOB.in_words()), ("a node of `logeion up -n`", *LOCAL_NODE.in_words())]
+        rows.append((", ".join(f"`{kind.name}`" for kind in _ROWS if kind.restart is rule), *rule.describe_policy()))
+    rows += [
+        ("a task of one mirror", *MIRROR_JOB.describe_policy()),
+        ("a node of `logeion up -n`", *LOCAL_NODE.describe_policy()),
+    ]
     return "".join(f"| {' | '.join(row)} |\n" for row in rows)
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from .backoff import pause_s
+from .backoff import backoff_delay_s
 
 
 @dataclass(kw_only=True)
@@ -34,7 +34,7 @@ class Rule:
     # What happens when the supervisor gives up, or why it never does.
     then: str = ""
 
-    def in_words(self) -> tuple[str, str, str, str]:
+    def describe_policy(self) -> tuple[str, str, str, str]:
         """Who restarts, how often without a pause, the longest pause, and when the supervisor gives up."""
         if self.exits_max is not None:
             end = f"after more than {self.exits_max} exits in {self.period_s:g} s; {self.then}"
@@ -53,7 +53,7 @@ class Restarts(msgspec.Struct):
     exits: list[float] = []
     failed_starts: int = 0
 
-    def exited(self, now: float, *, served: bool = True) -> float | None:
+    def on_actor_exit(self, now: float, *, served: bool = True) -> float | None:
         """Note an exit at ``now`` (monotonic seconds). Returns after how many seconds to restart; None: give up.
 
         >>> child = Restarts(Rule(by="a test", exits_max=3, free=2))
@@ -74,8 +74,8 @@ class Restarts(msgspec.Struct):
             gives_up = rule.failed_starts_max is not None and self.failed_starts >= rule.failed_starts_max
         if gives_up:
             return None
-        return pause_s(excess, rule.first_s, rule.longest_s) if excess > 0 else 0.0
+        return backoff_delay_s(excess, rule.first_s, rule.longest_s) if excess > 0 else 0.0
 
-    def why_given_up(self, what: str) -> str:
+    def format_give_up_reason(self, what: str) -> str:
         """The sentence that says why the restarts were given up."""
         return f"{what} ended {len(self.exits)} times within {self.rule.period_s:.0f} s"

@@ -25,11 +25,11 @@ class RunTime:
         self._ticks = -1
 
     @property
-    def unseen(self) -> bool:
+    def has_no_sample(self) -> bool:
         """Whether the next look is the first, which cannot tell whether the process has used CPU time."""
         return self._ticks < 0
 
-    def look(self, now: float, states: str, ticks: int, *, most_s: float) -> bool:
+    def add_sample(self, now: float, states: str, ticks: int, *, most_s: float) -> bool:
         """Add the time since the last look, but at most ``most_s``. Returns whether the process is at work."""
         used = max(0, ticks - self._ticks) if self._ticks >= 0 else 0
         passed = min(now - self.looked, most_s)

@@ -30,8 +30,8 @@ def obstacle(names: Sequence[str]) -> str | None:
     if needing and (reason := cloud_disks.obstacle()):
         others = " ".join(name for name in results.STEPS if name not in NEED_CLOUD_DISK)
         return f'the step {needing[0]} cannot run: {reason}. For the other steps: make bench STEPS="{others}"'
-    if builds.available().name != "compiled":
-        return f"the tables are of the compiled build, but this one is {builds.available()}: see `make compile`"
+    if builds.choose_build().name != "compiled":
+        return f"the tables are of the compiled build, but this one is {builds.choose_build()}: see `make compile`"
     return None
 
 

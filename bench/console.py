@@ -29,7 +29,7 @@ from playwright.sync_api import Browser, Page
 import logeion.aio
 from bench.harness import report
 from bench.harness.processes import cpu_seconds
-from logeion.client.blocking.background import background
+from logeion.client.blocking.background import get_background_loop
 from logeion.testing.clusters import Cluster
 from tests.harness.browser import address, chromium, running, token
 from tests.harness.group_offsets import commit
@@ -186,7 +186,7 @@ def flood(cluster: Cluster) -> Figures:
 
 def figures(cluster: Cluster, browser: Browser, topics: int, groups: int, only_paints: bool) -> Figures:
     yield from () if only_paints else kills(cluster, browser)
-    background().run(fill(cluster.bootstrap, topics), 600)
+    get_background_loop().run(fill(cluster.bootstrap, topics), 600)
     cluster.wait_healthy()
     yield from () if only_paints else scrapes(cluster)
     commit(cluster.bootstrap, ((f"group-{number}", f"topic-{number % topics}", 0) for number in range(groups)))

@@ -28,7 +28,7 @@ from bench.group_memory import join
 from bench.harness import report
 from bench.harness.processes import pss_bytes
 from logeion.actors.coordinator.stored import Stored
-from logeion.log.cleaner.compacted_batch import rebuilt
+from logeion.log.cleaner.compacted_batch import rebuild_batch
 from logeion.log.steps import finish
 from logeion.wire import apis
 from logeion.wire.batch import HEADER_SIZE, read_header
@@ -76,7 +76,9 @@ def group_batches(number: int, topic_id: str, days: float) -> Iterator[bytes]:
 def marker_batches(number: int) -> Iterable[bytes]:
     """Markers as compaction leaves them: without their records, and with a delete horizon."""
     marker = build_marker(7, 0, commit=True, coordinator_epoch=0, timestamp=days_ago(0))
-    return repeat(finish(rebuilt(b"\1", days_ago(-1), read_header(marker), memoryview(marker)[HEADER_SIZE:])), number)
+    return repeat(
+        finish(rebuild_batch(b"\1", days_ago(-1), read_header(marker), memoryview(marker)[HEADER_SIZE:])), number
+    )
 
 
 def time_call(call: Callable[[], object]) -> float:

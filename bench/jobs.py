@@ -70,7 +70,7 @@ def measure(folder: Path, bootstrap: str, name: str, kills: int, keys: int) -> l
                 producer.send(name, value, partition=partition)
             deadline = time.monotonic() + PATIENCE_S
             while left:
-                assert time.monotonic() < deadline, runner.tail()
+                assert time.monotonic() < deadline, runner.log_tail()
                 if (record := copies.poll(0.1)) is not None:
                     left.pop(record.value or b"", None)
 
@@ -88,7 +88,7 @@ def measure(folder: Path, bootstrap: str, name: str, kills: int, keys: int) -> l
             ) as runner,
         ):
             passes("first")
-            until(balanced, PATIENCE_S, runner.tail, pause_s=0.1)
+            until(balanced, PATIENCE_S, runner.log_tail, pause_s=0.1)
             for number in range(keys // FILL if name == "processor" else 0):
                 producer.send(name, f"fill {number}".encode(), partition=number % PARTITIONS)
             passes("filled")
@@ -96,7 +96,7 @@ def measure(folder: Path, bootstrap: str, name: str, kills: int, keys: int) -> l
             try:
                 for kill in range(kills):
                     victim = runner.instance(kill % 2, "running", restarts=kill // 2)
-                    until(balanced, PATIENCE_S, runner.tail, pause_s=0.1)
+                    until(balanced, PATIENCE_S, runner.log_tail, pause_s=0.1)
                     passes(f"before {kill}")
                     began = time.monotonic()
                     os.kill(victim.pid, signal.SIGKILL)

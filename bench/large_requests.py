@@ -201,9 +201,9 @@ def measure(folder: Path, options: argparse.Namespace) -> Iterator[list[Any]]:
                 for _ in range(30 if carried_out else 3):
                     written.clear()
                     if not written.wait(30):
-                        sys.exit(f"the quiet partition failed beside {api.name}\n{broker.tail()}")
+                        sys.exit(f"the quiet partition failed beside {api.name}\n{broker.log_tail()}")
                 if ended := titles.keys() - broker.processes().keys():
-                    sys.exit(f"{api.name} ended {[titles[pid] for pid in ended]}\n{broker.tail()}")
+                    sys.exit(f"{api.name} ended {[titles[pid] for pid in ended]}\n{broker.log_tail()}")
                 with longest.get_lock():
                     wait, longest.value = longest.value, 0
                 most = dict.fromkeys((*PROCESSES, "collector"), 0)

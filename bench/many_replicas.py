@@ -56,7 +56,7 @@ class Nodes(Served):
 
     def running(self, node: int, *kinds: str) -> int:
         """How many actors of these kinds run on this node."""
-        address = self.commands[node].read_details()["nodes"][0]["admin"][0]
+        address = self.commands[node].read_node_details()["nodes"][0]["admin"][0]
         with urllib.request.urlopen(f"http://{address}/api/actors", timeout=10) as answer:
             return sum(row["kind"] in kinds and row["state"] == "running" for row in json.load(answer))
 

@@ -53,7 +53,7 @@ async def measure(target: Cluster, address: str, new: str, groups: int, partitio
     if await command.wait():
         return "the promotion is refused"
     print(f"the promotion took {time.monotonic() - began:.1f} s")
-    found = await GroupOffsets(target).committed_of(wanted)
+    found = await GroupOffsets(target).committed_for_groups(wanted)
     if found != {group: dict.fromkeys(offsets, CommittedOffset(0, "last")) for group, offsets in wanted.items()}:
         return "a group lacks its last commit"
     return f"the groups took more than {FOLLOW_S:.0f} s" if followed_s > FOLLOW_S else None

@@ -42,7 +42,7 @@ def kill_node(cluster: Served, load: Numbered, role: str, rest_s: float) -> Figu
     victim = leader if role == LEADER else leader % NODES + 1
     processes = tree(cluster.commands[victim].pid)
     killed = time.monotonic()
-    signals.send(processes, signal.SIGKILL)
+    signals.send_signal(processes, signal.SIGKILL)
     until(lambda: victim not in cluster.view(victim % NODES + 1).brokers, WITHIN_S, "the victim is fenced")
     fenced = time.monotonic()
     # Each partition gets records in this time.

@@ -166,12 +166,12 @@ class Rivals:
         """This system, awake and with the topic of the load."""
         cluster = self.clusters[key]
         suspended = cluster.roots if key.startswith("kafka") else []
-        signals.send(suspended, signal.SIGCONT)
+        signals.send_signal(suspended, signal.SIGCONT)
         if (key, load.topic) not in self.topics:
             self.topics.add((key, load.topic))
             cluster.create_topic(load.topic, load.partitions, aged=load.aged)
         yield cluster
-        signals.send(suspended, signal.SIGSTOP)
+        signals.send_signal(suspended, signal.SIGSTOP)
 
     def run(self, key: str, load: Load, seconds: float, what: str) -> Round:
         """One turn of a system, told on standard error."""

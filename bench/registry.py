@@ -50,7 +50,7 @@ def fill(cluster: Cluster, count: int) -> None:
         version = Version(
             f"topic-{number // VERSIONS}-value", number % VERSIONS + 1, number + 1, content.guid(), content
         )
-        key, value = version.record()
+        key, value = version.to_record()
         producer.produce(TOPIC, value, key)
     if producer.flush(WITHIN_S):
         raise RuntimeError("the schemas were not written in time")

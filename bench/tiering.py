@@ -72,7 +72,7 @@ def in_sync_s(cluster: Cluster, leader: int) -> float:
     for node in sorted(set(cluster.nodes) - {leader}):
         replicas.append(node)
         began = time.monotonic()
-        refusals = run_client(cluster.bootstrap, WAIT_S, lambda to: Operations(to).reassign(plan))
+        refusals = run_client(cluster.bootstrap, WAIT_S, lambda to: Operations(to).reassign_partitions(plan))
         assert not any(refusals.values()), refusals
         until(lambda: len(cluster.isr(KEY)) == len(replicas), WAIT_S, "a new replica")
         times.append(time.monotonic() - began)

@@ -24,7 +24,7 @@ from bench.large_work import BODY, LIMITS, WAIT_MS, WITHIN_S
 from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
 from logeion.schemas import parse
-from logeion.schemas.framing import prefix
+from logeion.schemas.framing import encode_schema_prefix
 from logeion.wire.batch import pack_batch, read_header
 from logeion.wire.compression import GZIP, ZSTD, compress
 from logeion.wire.errors import InvalidRecordError
@@ -71,7 +71,7 @@ class Node:
         self.client.create_topic(name, 1, configs)
         until(lambda: self.taken(name, build_batch([Record(0, 1)])), WITHIN_S, name)
         schema_id = self._rest.register(f"{name}-value", schema, schemaType=format)["id"]
-        return prefix(schema_id, (0,) if format == "PROTOBUF" else None)
+        return encode_schema_prefix(schema_id, (0,) if format == "PROTOBUF" else None)
 
     def taken(self, topic: str, batch: bytes) -> bool:
         self.client.produce(topic, 0, batch)
@@ -106,7 +106,7 @@ def hostile_batches(node: Node, headers: int) -> dict[str, tuple[str, bytes, boo
     most = LIMITS.max_decoded_records
     record = b"\0\0\0\1" + varint(len(by_id)) + by_id + varint(headers) + bytes(2 * headers)
     packed = replace(read_header(build_batch([Record(0, 1)])), attributes=GZIP)
-    many_ids = [prefix(10_000 + at % 250) for at in range(most)]
+    many_ids = [encode_schema_prefix(10_000 + at % 250) for at in range(most)]
     words = json.dumps(["a" * 40] * 100_000).encode()
 
     small = partial(batch_of, codec=ZSTD)

@@ -13,7 +13,7 @@ from logeion.wire import apis
 from logeion.wire.acls import CLUSTER_NAME, WILDCARD, Operation, PatternType, Permission, ResourceType
 from logeion.wire.errors import ConfigError
 
-from .arguments import checked_argument, checked_fields
+from .arguments import coerce_argument, coerce_fields
 from .topics import name_of
 
 
@@ -39,13 +39,13 @@ class Acl(msgspec.Struct, frozen=True, order=True):
     def __post_init__(self) -> None:
         put = msgspec.structs.force_setattr
         put(self, "name", name_of(self.name))
-        for field, value in checked_fields("an Acl", self).items():
+        for field, value in coerce_fields("an Acl", self).items():
             put(self, field, value)
-        resource = _word(ResourceType, self.resource)
+        resource = _parse_enum(ResourceType, self.resource)
         if not self.name and resource != ResourceType.CLUSTER:
             raise ConfigError(f"an ACL about a {self.resource} needs a name; * stands for all names")
-        put(self, "principal", _principal(self.principal))
-        put(self, "operation", _word(Operation, self.operation).name.lower())
+        put(self, "principal", _to_principal(self.principal))
+        put(self, "operation", _parse_enum(Operation, self.operation).name.lower())
         put(self, "resource", resource.name.lower())
         put(self, "name", self.name or CLUSTER_NAME)
 
@@ -69,7 +69,7 @@ class AclFilter(TypedDict, total=False):
     """The client's IP address in the ACLs."""
 
 
-def _word(kind: type[IntEnum], text: str) -> IntEnum:
+def _parse_enum(kind: type[IntEnum], text: str) -> IntEnum:
     """The word for ``describe_configs``, ``describe-configs`` or ``DescribeConfigs``."""
     words = [word for word in kind if word.name != "ANY"]
     for word in words:
@@ -78,7 +78,7 @@ def _word(kind: type[IntEnum], text: str) -> IntEnum:
     raise ConfigError(f"{text!r} is none of {', '.join(word.name.lower() for word in words)}")
 
 
-def _principal(text: str) -> str:
+def _to_principal(text: str) -> str:
     return text if ":" in text else f"User:{text}"
 
 
@@ -104,7 +104,7 @@ def matches_no_host(host: str) -> bool:
     return False
 
 
-def fields_of(acl: Acl) -> tuple[int, str, int, str, str, int, int]:
+def to_wire_fields(acl: Acl) -> tuple[int, str, int, str, str, int, int]:
     """The fields of an ``AclCreation``, and of the ``DeleteAclsFilter`` that selects only this ACL."""
     pattern_type = PatternType.PREFIXED if acl.prefixed else PatternType.LITERAL
     permission = Permission.DENY if acl.deny else Permission.ALLOW
@@ -112,7 +112,7 @@ def fields_of(acl: Acl) -> tuple[int, str, int, str, str, int, int]:
     return resource, acl.name, pattern_type, acl.principal, acl.host, operation, permission
 
 
-def request_for(selection: AclFilter) -> apis.DescribeAclsRequest:
+def build_describe_request(selection: AclFilter) -> apis.DescribeAclsRequest:
     """The request for the selected ACLs. Raises ConfigError."""
     if unknown := selection.keys() - AclFilter.__optional_keys__:
         raise ConfigError(f"ACLs have no {min(unknown)}; select by {', '.join(AclFilter.__annotations__)}")
@@ -120,24 +120,24 @@ def request_for(selection: AclFilter) -> apis.DescribeAclsRequest:
     given: dict[str, Any] = dict(selection)
     if "name" in given:
         given["name"] = name_of(given["name"])
-    selection = cast(AclFilter, {field: checked_argument(field, given[field], hints[field]) for field in given})
+    selection = cast(AclFilter, {field: coerce_argument(field, given[field], hints[field]) for field in given})
 
-    def number(kind: type[IntEnum], text: str | None) -> int:
-        return kind["ANY"] if text is None else _word(kind, text)
+    def enum_code_or_any(kind: type[IntEnum], text: str | None) -> int:
+        return kind["ANY"] if text is None else _parse_enum(kind, text)
 
     principal, deny = selection.get("principal"), selection.get("deny")
     return apis.DescribeAclsRequest(
-        resource_type_filter=number(ResourceType, selection.get("resource")),
+        resource_type_filter=enum_code_or_any(ResourceType, selection.get("resource")),
         resource_name_filter=selection.get("name"),
-        pattern_type_filter=number(PatternType, selection.get("pattern")),
-        principal_filter=principal and _principal(principal),
+        pattern_type_filter=enum_code_or_any(PatternType, selection.get("pattern")),
+        principal_filter=principal and _to_principal(principal),
         host_filter=selection.get("host"),
-        operation=number(Operation, selection.get("operation")),
+        operation=enum_code_or_any(Operation, selection.get("operation")),
         permission_type=Permission.ANY if deny is None else Permission.DENY if deny else Permission.ALLOW,
     )
 
 
-def acl_of(resource: apis.DescribeAclsResource, entry: apis.AclDescription) -> Acl:
+def acl_from_response(resource: apis.DescribeAclsResource, entry: apis.AclDescription) -> Acl:
     """One ACL of a response."""
     return Acl(
         entry.principal,

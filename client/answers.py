@@ -12,7 +12,7 @@ from logeion.wire import records as wire
 from logeion.wire.batch import CONTROL, BatchHeader, read_header, verify_crc
 from logeion.wire.errors import LogeionError
 from logeion.wire.markers import skip_markers
-from logeion.wire.records import batch_body, batch_records, next_records
+from logeion.wire.records import decode_batch_records, decode_next_records, decompress_batch_body
 
 RECORDS_BYTES_MAX = 256 * 1024 * 1024
 # A piece takes a few milliseconds. Smaller pieces cost more changes of threads, larger ones more garbage collection.
@@ -62,7 +62,7 @@ class Deferred:
     def __len__(self) -> int:
         return self.count
 
-    def add(self, header: BatchHeader, body: bytes) -> None:
+    def add_batch(self, header: BatchHeader, body: bytes) -> None:
         if not self._batches:
             self.offset = header.base_offset
         self._batches.append((header, body))
@@ -75,7 +75,7 @@ class Deferred:
         header, body = self._batches[index]
         count = min(most, left := header.count - done)
         try:
-            some, at, _ = next_records(body, header, self._at, count, left, self._form)
+            some, at, _ = decode_next_records(body, header, self._at, count, left, self._form)
         except LogeionError as error:
             self.error = error
             return
@@ -121,21 +121,21 @@ class Answer:
             else:
                 header, body, at, left = read_header(view, begin), b"", 0, 0
                 batch = view[begin : begin + header.size]
-                if not header.attributes & CONTROL if aborted is None else aborted.shows(batch, header):
+                if not header.attributes & CONTROL if aborted is None else aborted.is_batch_visible(batch, header):
                     if piece.records <= 0 or piece.size <= 0 or (deferred is not None and records):
                         return
                     verify_crc(batch, header)
-                    body, left = batch_body(batch, header, RECORDS_BYTES_MAX), header.count
+                    body, left = decompress_batch_body(batch, header, RECORDS_BYTES_MAX), header.count
                     piece.size -= len(body)
                 elif aborted is None and (last_marker := skip_markers(view, begin)) > begin:
                     self._at = last_marker
                     continue
             if deferred is not None and left and not at and header.base_offset >= self.start:
-                deferred.add(header, body)
+                deferred.add_batch(header, body)
                 piece.records -= left // DEFERRED_PER_RECORD + 1
             elif body:
                 count = left if left < piece.records else piece.records
-                some, at, _ = next_records(body, header, at, count, left, form)
+                some, at, _ = decode_next_records(body, header, at, count, left, form)
                 records += some
                 piece.records -= count
                 if count < left:
@@ -166,18 +166,18 @@ class Aborted:
         self._coming = sorted(transactions, key=lambda item: -item[1])
         self._aborting: set[int] = set()
 
-    def shows(self, batch: memoryview, header: BatchHeader) -> bool:
+    def is_batch_visible(self, batch: memoryview, header: BatchHeader) -> bool:
         """Whether a consumer sees this batch. Call it for every batch, in order."""
         while self._coming and self._coming[-1][1] <= header.last_offset:
             self._aborting.add(self._coming.pop()[0])
         if header.is_control:
-            if header.producer_id in self._aborting and aborts(batch, header):
+            if header.producer_id in self._aborting and is_abort_marker(batch, header):
                 self._aborting.discard(header.producer_id)
             return False
         return not (header.producer_id in self._aborting and header.is_transactional)
 
 
-def aborts(batch: memoryview, header: BatchHeader) -> bool:
+def is_abort_marker(batch: memoryview, header: BatchHeader) -> bool:
     """Whether this control batch aborts its transaction. The marker's key is a version and a type, both i16."""
-    (marker, *_) = batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX) or (None,)
+    (marker, *_) = decode_batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX) or (None,)
     return marker is not None and marker.key is not None and marker.key[2:4] == b"\0\0"

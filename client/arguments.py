@@ -46,7 +46,7 @@ _WRONG = object()
 
 
 def checks_arguments(target: F) -> F:
-    """Makes a function pass each argument through ``checked_argument``, but for ``**settings`` and ``cluster``.
+    """Makes a function pass each argument through ``coerce_argument``, but for ``**settings`` and ``cluster``.
 
     The first has its own check. The second is the connection, which the client passes itself.
 
@@ -54,55 +54,57 @@ def checks_arguments(target: F) -> F:
     longer, so leave it off a method that runs for each record.
     """
     if not isinstance(target, type):
-        return cast(F, _checking(target))
+        return cast(F, _wrap_with_checks(target))
     for name in dir(target):
         method = inspect.getattr_static(target, name)
         is_public = name == "__init__" or not name.startswith("_")
         if is_public and inspect.isfunction(method) and not hasattr(method, "_checks_arguments"):
             code = inspect.unwrap(method).__code__
             if code.co_argcount + code.co_kwonlyargcount > 1 or code.co_flags & inspect.CO_VARARGS:
-                setattr(target, name, _checking(method))
+                setattr(target, name, _wrap_with_checks(method))
     return cast(F, target)
 
 
-def checked_argument(name: str, value: Any, hint: Any) -> Any:
+def coerce_argument(name: str, value: Any, hint: Any) -> Any:
     """``value`` as the type ``hint``. Raises ArgumentError, whose message begins with ``name``."""
-    found = _converted(name, value, hint)
+    found = _convert_to_hint(name, value, hint)
     if found is _WRONG:
         # The value may be a password, so the message has only its type.
-        raise ArgumentError(f"{name} must be {_wanted(hint)}, not {'None' if value is None else type(value).__name__}")
+        raise ArgumentError(
+            f"{name} must be {_format_expected_type(hint)}, not {'None' if value is None else type(value).__name__}"
+        )
     return found
 
 
-def checked_fields(name: str, value: msgspec.Struct) -> dict[str, Any]:
-    """The fields of ``value`` that ``checked_argument`` converts, with their new values. Raises ArgumentError."""
+def coerce_fields(name: str, value: msgspec.Struct) -> dict[str, Any]:
+    """The fields of ``value`` that ``coerce_argument`` converts, with their new values. Raises ArgumentError."""
     changes = {}
-    for field, hint in _fields(type(value)).items():
+    for field, hint in _field_types(type(value)).items():
         given = getattr(value, field)
-        found = checked_argument(f"the {field} of {name}", given, hint)
+        found = coerce_argument(f"the {field} of {name}", given, hint)
         if type(found) is not type(given) or found != given:
             changes[field] = found
     return changes
 
 
-def _checking(function: Callable[..., Any]) -> Callable[..., Any]:
+def _wrap_with_checks(function: Callable[..., Any]) -> Callable[..., Any]:
     parameters: _Parameters | None = None  # made at the first call: annotations may name classes that come later
 
-    def checked(args: tuple[Any, ...], named: dict[str, Any]) -> Sequence[Any]:
+    def coerce_arguments(args: tuple[Any, ...], named: dict[str, Any]) -> Sequence[Any]:
         nonlocal parameters
         if parameters is None:
             parameters = _Parameters(function)
-        return parameters.checked(args, named)
+        return parameters.coerce_arguments(args, named)
 
-    def call(*args: Any, **named: Any) -> Any:
-        given = checked(args, named)
+    def sync_wrapper(*args: Any, **named: Any) -> Any:
+        given = coerce_arguments(args, named)
         return function(*given, **named)
 
-    async def wait(*args: Any, **named: Any) -> Any:
-        given = checked(args, named)
+    async def async_wrapper(*args: Any, **named: Any) -> Any:
+        given = coerce_arguments(args, named)
         return await function(*given, **named)
 
-    wrapper = functools.wraps(function)(wait if inspect.iscoroutinefunction(function) else call)
+    wrapper = functools.wraps(function)(async_wrapper if inspect.iscoroutinefunction(function) else sync_wrapper)
     vars(wrapper)["_checks_arguments"] = True
     return wrapper
 
@@ -124,91 +126,91 @@ class _Parameters:
                 self._rest = name
             elif parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD):
                 self._positional.append(name)
-        self._exact = {name: _plain(hint) for name, hint in self._hints.items()}
+        self._exact = {name: _directly_accepted_types(hint) for name, hint in self._hints.items()}
 
-    def checked(self, args: tuple[Any, ...], named: dict[str, Any]) -> Sequence[Any]:
+    def coerce_arguments(self, args: tuple[Any, ...], named: dict[str, Any]) -> Sequence[Any]:
         """The positional arguments, converted. Converts ``named`` in place."""
         given, exact, positional = list(args), self._exact, self._positional
         for index, value in enumerate(args):
             name = positional[index] if index < len(positional) else self._rest
             if name in exact and type(value) not in exact[name]:
-                given[index] = self._checked(name, value)
+                given[index] = self._coerce_value(name, value)
         for name, value in named.items():
             if name in exact and name != self._rest and type(value) not in exact[name]:
-                named[name] = self._checked(name, value)
+                named[name] = self._coerce_value(name, value)
         return given
 
-    def _checked(self, name: str, value: Any) -> Any:
+    def _coerce_value(self, name: str, value: Any) -> Any:
         try:
-            return checked_argument(f"each of {name}" if name == self._rest else name, value, self._hints[name])
+            return coerce_argument(f"each of {name}" if name == self._rest else name, value, self._hints[name])
         except ArgumentError as error:
             raise ArgumentError(f"{self._title}(): {error}") from None
 
 
-def _branches(hint: Any) -> tuple[Any, ...]:
+def _union_members(hint: Any) -> tuple[Any, ...]:
     """The alternatives of a type. Those of a ``Literal`` are the types of its values."""
     if get_origin(hint) in (Union, UnionType):
-        return tuple(branch for part in get_args(hint) for branch in _branches(part))
+        return tuple(branch for part in get_args(hint) for branch in _union_members(part))
     return tuple(map(type, get_args(hint))) if get_origin(hint) is Literal else (hint,)
 
 
 @functools.cache
-def _plain(hint: Any) -> frozenset[type]:
+def _directly_accepted_types(hint: Any) -> frozenset[type]:
     """The classes whose instances are of this type without a closer look."""
     return frozenset(
-        kind for kind in _branches(hint) if isinstance(kind, type) and not issubclass(kind, tuple | msgspec.Struct)
+        kind for kind in _union_members(hint) if isinstance(kind, type) and not issubclass(kind, tuple | msgspec.Struct)
     )
 
 
-def _converted(name: str, value: Any, hint: Any) -> Any:
-    if type(value) in _plain(hint):
+def _convert_to_hint(name: str, value: Any, hint: Any) -> Any:
+    if type(value) in _directly_accepted_types(hint):
         return value
-    for branch in _branches(hint):
-        if (found := _as(name, value, get_origin(branch) or branch, get_args(branch))) is not _WRONG:
+    for branch in _union_members(hint):
+        if (found := _convert_to_type(name, value, get_origin(branch) or branch, get_args(branch))) is not _WRONG:
             return found
     return _WRONG
 
 
-def _as(name: str, value: Any, kind: Any, parts: tuple[Any, ...]) -> Any:
+def _convert_to_type(name: str, value: Any, kind: Any, parts: tuple[Any, ...]) -> Any:
     if kind is Any or not isinstance(kind, type):
         return value
     if kind is bool:
-        return _flag(value)
+        return _to_bool(value)
     if kind is int or kind is float:
-        return _number(value, whole=kind is int)
+        return _to_number(value, whole=kind is int)
     if kind in (Mapping, dict):
         if not hasattr(value, "items"):
             return _WRONG
         of_keys, of_values = parts or (Any, Any)
         return {
-            checked_argument(f"a key of {name}", key, of_keys): checked_argument(f"{name}[{key!r}]", item, of_values)
+            coerce_argument(f"a key of {name}", key, of_keys): coerce_argument(f"{name}[{key!r}]", item, of_values)
             for key, item in value.items()
         }
     if kind in _LISTS or (kind is tuple and parts[1:] == (...,)):
         items = [value] if isinstance(value, str | Topic) else value
         if isinstance(items, bytes | bytearray) or not isinstance(items, Iterable):
             return _WRONG
-        found = [checked_argument(f"an item of {name}", item, parts[0] if parts else Any) for item in items]
+        found = [coerce_argument(f"an item of {name}", item, parts[0] if parts else Any) for item in items]
         return tuple(found) if kind is tuple else found
     if issubclass(kind, msgspec.Struct) and isinstance(value, kind):
-        changes = checked_fields(name, value)
+        changes = coerce_fields(name, value)
         return msgspec.structs.replace(value, **changes) if changes else value
     if issubclass(kind, tuple) and hasattr(kind, "_fields"):
-        return _named_tuple(name, value, kind)
+        return _to_named_tuple(name, value, kind)
     if getattr(kind, "_is_protocol", False):
         methods = (method for method, body in vars(kind).items() if inspect.isfunction(body) and method != "__init__")
         return value if all(hasattr(value, method) for method in methods) and value is not None else _WRONG
     return value if isinstance(value, kind) else _WRONG
 
 
-def _flag(value: Any) -> Any:
+def _to_bool(value: Any) -> Any:
     if isinstance(value, str):
         return {"true": True, "false": False}.get(value.lower(), _WRONG)
     is_number = isinstance(value, int) or getattr(value, "shape", None) == ()  # the second is a scalar of NumPy
     return bool(value) if value is None or (is_number and value in (0, 1)) else _WRONG
 
 
-def _number(value: Any, *, whole: bool) -> Any:
+def _to_number(value: Any, *, whole: bool) -> Any:
     if isinstance(value, bool):
         return _WRONG
     if isinstance(value, int):
@@ -224,28 +226,28 @@ def _number(value: Any, *, whole: bool) -> Any:
         return _WRONG
 
 
-def _named_tuple(name: str, value: Any, kind: Any) -> Any:
-    fields = _fields(kind)
+def _to_named_tuple(name: str, value: Any, kind: Any) -> Any:
+    fields = _field_types(kind)
     if not isinstance(value, tuple) or not len(fields) - len(kind._field_defaults) <= len(value) <= len(fields):
         return _WRONG
     items = (
         item.name
         if field == "topic" and isinstance(item, Topic)
-        else checked_argument(f"the {field} of {name}", item, hint)
+        else coerce_argument(f"the {field} of {name}", item, hint)
         for (field, hint), item in zip(fields.items(), value, strict=False)
     )
     return kind(*items)
 
 
 @functools.cache
-def _fields(kind: Any) -> dict[str, Any]:
+def _field_types(kind: Any) -> dict[str, Any]:
     hints = get_type_hints(kind)
     return {field: hints.get(field, Any) for field in getattr(kind, "_fields", None) or kind.__struct_fields__}
 
 
-def _wanted(hint: Any) -> str:
+def _format_expected_type(hint: Any) -> str:
     words = []
-    for branch in _branches(hint):
+    for branch in _union_members(hint):
         kind: Any = get_origin(branch) or branch
         noun = (
             "dict"

@@ -28,12 +28,12 @@ else:  # Windows
 EARLY_S = 0.001
 
 
-def keep_going(loop: asyncio.AbstractEventLoop) -> None:
+def use_unfrozen_clock(loop: asyncio.AbstractEventLoop) -> None:
     """Makes all timers of this loop follow ``now``. Only for the client's own loop."""
     loop.time = now  # type: ignore[method-assign]
 
 
-def _stands_still(loop: asyncio.AbstractEventLoop) -> bool:
+def _is_loop_clock_frozen(loop: asyncio.AbstractEventLoop) -> bool:
     return type(time.monotonic) is not BuiltinFunctionType and loop.time is not now
 
 
@@ -51,7 +51,7 @@ class Timer:
         self._callback: Callable[..., object] | None = callback
         self._args = args
         self._loop = asyncio.get_running_loop()
-        self._arm()
+        self._schedule()
 
     def cancel(self) -> None:
         """Stops the timer: the callback is not called any more."""
@@ -59,17 +59,17 @@ class Timer:
         self._args = ()
         self._handle.cancel()
 
-    def _arm(self) -> None:
+    def _schedule(self) -> None:
         left_s = max(self.when - now(), 0.0)
         self._handle: _Cancellable
-        if _stands_still(self._loop):
-            self._handle = thread = threading.Timer(left_s, self._wake)
+        if _is_loop_clock_frozen(self._loop):
+            self._handle = thread = threading.Timer(left_s, self._fire_from_thread)
             thread.daemon = True
             thread.start()
         else:
             self._handle = self._loop.call_later(left_s, self._fire)
 
-    def _wake(self) -> None:
+    def _fire_from_thread(self) -> None:
         with contextlib.suppress(RuntimeError):  # the loop was closed meanwhile
             self._loop.call_soon_threadsafe(self._fire)
 
@@ -78,7 +78,7 @@ class Timer:
         if callback is None:
             return
         if self.when - now() > EARLY_S:  # the loop's clock was moved
-            self._arm()
+            self._schedule()
             return
         self._callback = None
         callback(*self._args)
@@ -126,7 +126,7 @@ def timeout(delay_s: float | None) -> timeout_at:
     return timeout_at(None if delay_s is None else now() + delay_s)
 
 
-async def first_done(tasks: Iterable[F], timeout_s: float | None) -> tuple[set[F], set[F]]:
+async def wait_first_done(tasks: Iterable[F], timeout_s: float | None) -> tuple[set[F], set[F]]:
     """(done tasks, other tasks), once one task is done or ``timeout_s`` seconds have passed."""
     waited = set(tasks)
     try:

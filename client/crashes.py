@@ -28,67 +28,67 @@ _groups: WeakKeyDictionary[Reader, set[str]] = WeakKeyDictionary()
 _failed: set[str] = set()
 
 
-def reading(group: str | None, task: asyncio.Task[Any] | None = None) -> None:
+def register_reader(group: str | None, task: asyncio.Task[Any] | None = None) -> None:
     """Notes that this task, or else the calling thread, reads ``group``."""
     if group is None or instance.name() is None:
         return
-    _take_over(os.getpid(), group)
+    _clear_earlier_crash_report(os.getpid(), group)
     reader = task or threading.current_thread()
     if task is not None and task not in _groups:
-        task.add_done_callback(_task_ended)
+        task.add_done_callback(_on_task_done)
     _groups.setdefault(reader, set()).add(group)
     _failed.discard(group)
 
 
-def raised(error: object) -> None:
+def on_exception_raised(error: object) -> None:
     """Notes an exception that may yet be caught. That counts only in the main thread, whose exit code no hook sees."""
     if threading.current_thread() is threading.main_thread():
-        _thread_failed(error)
+        _on_thread_failed(error)
 
 
-def _thread_failed(error: object) -> None:
+def _on_thread_failed(error: object) -> None:
     """Ctrl-C and an exit with 0 are no failure."""
     if isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code):
         _failed.update(_groups.get(threading.current_thread(), ()))
 
 
-def _task_ended(task: asyncio.Task[Any]) -> None:
+def _on_task_done(task: asyncio.Task[Any]) -> None:
     # Only a failed task has a stack now. ``exception`` would keep asyncio from logging one that nobody retrieves.
     if task.get_stack(limit=1):
         _failed.update(_groups.get(task, ()))
 
 
-def _report_of(group: str) -> instance.Progress:
+def _crash_report_for(group: str) -> instance.Progress:
     return instance.Progress(f"the reader of group {group} has crashed", GRACE_S)
 
 
 @functools.lru_cache(maxsize=1024)
-def _take_over(pid: int, group: str) -> None:
+def _clear_earlier_crash_report(pid: int, group: str) -> None:
     """Withdraws the report of another process of this instance: the program may have replaced a crashed child."""
-    _install(pid)
-    _report_of(group).close()
+    _install_crash_hooks(pid)
+    _crash_report_for(group).close()
 
 
 @functools.cache
-def _install(pid: int) -> None:
+def _install_crash_hooks(pid: int) -> None:
     """Once in each process: a forked child has none of its parent's readers."""
     _groups.clear()
     _failed.clear()
     of_main, of_thread = sys.excepthook, threading.excepthook
 
-    def main_ended(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
-        raised(error)
+    def main_excepthook(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
+        on_exception_raised(error)
         of_main(kind, error, traceback)
 
-    def thread_ended(ended: threading.ExceptHookArgs) -> None:
-        _thread_failed(ended.exc_value)
+    def thread_excepthook(ended: threading.ExceptHookArgs) -> None:
+        _on_thread_failed(ended.exc_value)
         of_thread(ended)
 
-    sys.excepthook, threading.excepthook = main_ended, thread_ended
-    threading.Thread(target=_watch, name="logeion-crashes", daemon=True).start()
+    sys.excepthook, threading.excepthook = main_excepthook, thread_excepthook
+    threading.Thread(target=_watch_for_crashes, name="logeion-crashes", daemon=True).start()
 
 
-def _unread() -> set[str]:
+def _groups_without_reader() -> set[str]:
     """The groups that have no reader after an exception."""
     groups = set(_failed)
     for reference in _groups.keyrefs():
@@ -98,16 +98,16 @@ def _unread() -> set[str]:
     return groups
 
 
-def _watch() -> None:
+def _watch_for_crashes() -> None:
     """Reports a group at the second look: most processes end by themselves right after a crash."""
     seen: set[str] = set()
     reported: dict[str, instance.Progress] = {}
     while True:
         time.sleep(LOOK_S)
-        unread = _unread()
+        unread = _groups_without_reader()
         for group in reported.keys() - unread:
             reported.pop(group).close()
         for group in (unread & seen) - reported.keys():
-            reported[group] = _report_of(group)
+            reported[group] = _crash_report_for(group)
             reported[group].alive()
         seen = unread

@@ -116,7 +116,7 @@ def said(error: BaseException) -> str:
     return error.message if isinstance(error, ClientError) else str(error)
 
 
-def refusal(code: int, what: str, text: str | None = None) -> KafkaError:
+def error_from_code(code: int, what: str, text: str | None = None) -> KafkaError:
     """The error for a broker's code. It names what was asked for, and the cause: the broker's ``text``, if any."""
     kind = for_code(code)
     return kind(f"{what}: {text or (kind.__doc__ or '').strip()}")

@@ -19,7 +19,7 @@ PAUSE_S, PAUSES = 1.0, 5
 _reporters: dict[int, Reporter] = {}
 
 
-def report() -> None:
+def start_reporting() -> None:
     """Begins the reports, once in each process. They have their own thread, because a handler may block its loop."""
     if instance.name() is None or not (pipe := os.environ.get(instance.PROGRESS)):
         return
@@ -31,10 +31,10 @@ def report() -> None:
 
 
 @atexit.register
-def _report_last() -> None:
+def _report_at_exit() -> None:
     """The failure that has ended the program counts too."""
     if (reporter := _reporters.get(os.getpid())) is not None:
-        reporter.tell(time.monotonic(), last=True)
+        reporter.write_report(time.monotonic(), last=True)
 
 
 class Totals(NamedTuple):
@@ -49,7 +49,7 @@ class Totals(NamedTuple):
     late: float
 
 
-def _totals(now: float) -> Totals:
+def _read_metric_totals(now: float) -> Totals:
     consumed, sent, timed = telemetry.CONSUMED.read(), telemetry.SENT.read(), telemetry.HANDLER_TIME.read()
     unsent = sum(count for (_, error), count in sent.items() if error)
     return Totals(
@@ -68,19 +68,19 @@ class Reporter:
 
     def __init__(self, pipe: str, now: float) -> None:
         self._pipe = pipe
-        self._earlier = deque([_totals(now)], maxlen=PAUSES)
+        self._earlier = deque([_read_metric_totals(now)], maxlen=PAUSES)
         self._lock = threading.Lock()
 
     def run(self) -> None:
         """Reports until the process ends."""
         while True:
             time.sleep(PAUSE_S)
-            self.tell(time.monotonic())
+            self.write_report(time.monotonic())
 
-    def tell(self, now: float, *, last: bool = False) -> None:
+    def write_report(self, now: float, *, last: bool = False) -> None:
         """Writes one line. The ``last`` one has no rates and no lag."""
         with self._lock:
-            first, before, totals = self._earlier[0], self._earlier[-1], _totals(now)
+            first, before, totals = self._earlier[0], self._earlier[-1], _read_metric_totals(now)
             self._earlier.append(totals)
         figures: dict[str, float] = {
             "failed": int(totals.failed - before.failed),
@@ -94,4 +94,4 @@ class Reporter:
                 figures["lag"] = int(sum(lags.values()))
             if totals.handled > first.handled:
                 figures["handler_ms"] = 1000 * (totals.handler_s - first.handler_s) / (totals.handled - first.handled)
-        instance.say(self._pipe, f"figures {os.getpid()} {json.dumps(figures)}\n")
+        instance.write_progress_line(self._pipe, f"figures {os.getpid()} {json.dumps(figures)}\n")

@@ -37,17 +37,17 @@ _warned = False
 _headless = _by_thread = False
 
 
-def headless() -> bool:
+def skips_exit_handlers() -> bool:
     """Whether this process ends with its last thread, without Python's exit handlers."""
     return _headless
 
 
-def watch(client: Forked) -> None:
+def register_for_fork(client: Forked) -> None:
     """Registers an object: its ``forked`` is called in a forked child."""
     _all.add(client)
 
 
-def of_the_parent() -> ClosedError:
+def used_after_fork_error() -> ClosedError:
     """The error of every call of the parent's client in a forked child."""
     return ClosedError(
         f"this client belongs to process {_parent or _pid}, from which this process was forked",
@@ -55,12 +55,12 @@ def of_the_parent() -> ClosedError:
     )
 
 
-def not_picklable() -> TypeError:
+def not_picklable_error() -> TypeError:
     """The error of pickling a client, alone or as a part of another object."""
     return TypeError("a client belongs to its process and cannot be pickled: connect in each process that needs one")
 
 
-def closed_here() -> None:
+def warn_close_after_fork() -> None:
     """Warns, once per process, that closing the parent's client in a forked child does nothing."""
     global _warned
     if not _warned:
@@ -68,7 +68,7 @@ def closed_here() -> None:
         log.warning("the client of process %d stays open: closing it in a forked child has no effect", _parent or _pid)
 
 
-def cut_off(sock: socket.socket | None) -> None:
+def detach_inherited_socket(sock: socket.socket | None) -> None:
     """Replaces the child's copy of this socket, so that nothing in the child can affect the parent's connection."""
     if sock is None or (number := sock.fileno()) < 0:
         return
@@ -83,7 +83,7 @@ def _before_fork() -> None:
     _by_thread = threading.current_thread() is not threading.main_thread()
 
 
-def _in_child() -> None:
+def _after_fork_in_child() -> None:
     global _pid, _parent, _warned, _headless
     _headless = _headless or _by_thread
     _parent, _pid, _warned = _pid, os.getpid(), False
@@ -95,4 +95,4 @@ def _in_child() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before_fork, after_in_child=_in_child)
+    os.register_at_fork(before=_before_fork, after_in_child=_after_fork_in_child)

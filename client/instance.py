@@ -43,7 +43,7 @@ def state_dir() -> Path | None:
     return Path(found) if found and name() else None
 
 
-def names_bootstrap() -> bool:
+def has_bootstrap_variable() -> bool:
     """Whether the environment has the brokers' address."""
     return bool(os.environ.get(BOOTSTRAP))
 
@@ -59,7 +59,7 @@ def bootstrap() -> str:
     return "localhost:9092"
 
 
-def belongs(given: str | None, instance: str) -> bool:
+def is_id_of_instance(given: str | None, instance: str) -> bool:
     """Whether a group instance id or a transactional id was made from the id of this instance.
 
     >>> [belongs(given, "pay.a.1") for given in ("pay.a.1", "tx.pay.a.1", "pay.a.1-2", "pay.a.10", "re-pay.a.1")]
@@ -77,12 +77,12 @@ def own_id(given: str) -> str:
     if isinstance(given, SharedId):
         return str(given)
     instance = name()
-    return given if instance is None or belongs(given, instance) else f"{given}.{instance}"
+    return given if instance is None or is_id_of_instance(given, instance) else f"{given}.{instance}"
 
 
 def keep_partitions(group: str) -> None:
     """Asks the runner to leave this instance's partitions unread during a restart: their state is costly to move."""
-    if (path := _file_of(group, KEEP)) is not None:
+    if (path := _group_state_file(group, KEEP)) is not None:
         path.write_text(group, encoding="utf-8")
 
 
@@ -100,15 +100,15 @@ class Progress:
         """Says that the loop turns. Never waits, and writes at most twice a second."""
         if self._pipe and (now := time.monotonic()) >= self._due:
             self._due = now + min(REPORT_S, self._limit_s / 4)
-            say(self._pipe, f"alive {self._limit_s:.3f} {self._loop}\n")
+            write_progress_line(self._pipe, f"alive {self._limit_s:.3f} {self._loop}\n")
 
     def close(self) -> None:
         """Says that the loop has ended, and owes no more signs of life."""
         self._due = 0.0
-        say(self._pipe, f"done {self._loop}\n")
+        write_progress_line(self._pipe, f"done {self._loop}\n")
 
 
-def say(pipe: str | None, line: str) -> None:
+def write_progress_line(pipe: str | None, line: str) -> None:
     """Internal: writes a line to the progress pipe, if there is one and it has room."""
     if pipe:
         with contextlib.suppress(OSError):
@@ -132,8 +132,8 @@ class Seat:
         number = 1
         try:
             if given is None:
-                number = self._take_number(group)
-            elif (path := _file_of(group, "")) is not None:
+                number = self._lock_free_member_number(group)
+            elif (path := _group_state_file(group, "")) is not None:
                 path.write_text(group, encoding="utf-8")
         except OSError as error:
             raise ConfigError(f"{STATE_DIR}: cannot write {error.filename}: {error.strerror}") from error
@@ -142,11 +142,11 @@ class Seat:
         self.instance_id: str = own_id(given or (instance if number == 1 else f"{instance}-{number}"))
         self.progress: Progress = Progress(f"{self.instance_id} in group {group}", limit_s)
 
-    def _take_number(self, group: str) -> int:
+    def _lock_free_member_number(self, group: str) -> int:
         import fcntl
 
         for number in itertools.count(1):
-            if (path := _file_of(group, f".{number}")) is None:
+            if (path := _group_state_file(group, f".{number}")) is None:
                 break
             file = path.open("ab", buffering=0)
             with contextlib.suppress(BlockingIOError):
@@ -169,7 +169,7 @@ class Seat:
             self._held = None
 
 
-def _file_of(group: str, suffix: str) -> Path | None:
+def _group_state_file(group: str, suffix: str) -> Path | None:
     if (folder := state_dir()) is None:
         return None
     (folder / GROUPS).mkdir(parents=True, exist_ok=True)

@@ -40,7 +40,7 @@ FROM_JKS = (
 _OPTION = re.compile(r"""\b(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))""", re.DOTALL)
 
 
-def translated(config: Mapping[str, Any]) -> dict[str, Any]:
+def translate_settings(config: Mapping[str, Any]) -> dict[str, Any]:
     """The same settings by this client's dotted names. Raises ConfigError."""
     found: dict[str, Any] = {}
     for written, value in config.items():
@@ -59,9 +59,9 @@ def translated(config: Mapping[str, Any]) -> dict[str, Any]:
                 if name == "ssl.enabled.protocols" and "TLSv1.3" in versions and "TLSv1.2" not in versions:
                     found["ssl.min.version"] = "TLSv1.3"
             case "ssl.ciphers" if written == "ssl.cipher.suites" and "TLS_" in str(value):
-                found |= _from_suites(str(value))
+                found |= _translate_cipher_suites(str(value))
             case "sasl.jaas.config":
-                found |= _from_jaas(str(value))
+                found |= _parse_jaas_config(str(value))
             case "security.protocol" | "sasl.mechanism" if isinstance(value, str):
                 found[name] = value.upper()
             case "ssl.endpoint.identification.algorithm":
@@ -84,7 +84,7 @@ def translated(config: Mapping[str, Any]) -> dict[str, Any]:
     return found
 
 
-def _from_suites(text: str) -> dict[str, str]:
+def _translate_cipher_suites(text: str) -> dict[str, str]:
     """Java's cipher suites under OpenSSL's names. Python cannot choose among the suites of TLS 1.3."""
     names = []
     for suite in re.findall(r"[^\s,:]+", text):
@@ -94,7 +94,7 @@ def _from_suites(text: str) -> dict[str, str]:
     return {"ssl.ciphers": ":".join(names)} if names else {"ssl.min.version": "TLSv1.3"}
 
 
-def _from_jaas(text: str) -> dict[str, str]:
+def _parse_jaas_config(text: str) -> dict[str, str]:
     """User and password. Another option, such as ``tokenauth``, becomes a setting that this client does not know."""
     options = {name: re.sub(r"\\(.)", r"\1", "".join(value)) for name, *value in _OPTION.findall(text)}
     return {

@@ -58,7 +58,7 @@ def by_murmur2(key: bytes, partitions: int) -> int:
     return (_hash(key if type(key) is bytes else bytes(key), _SEED) & 0x7FFFFFFF) % partitions
 
 
-def by_crc32(key: bytes, partitions: int) -> int:
+def partition_by_crc32(key: bytes, partitions: int) -> int:
     """A key's partition in librdkafka by default ("consistent_random"). Only empty keys are random there."""
     return zlib.crc32(key) % partitions
 
@@ -81,7 +81,7 @@ class Sticky:
             current = self.current[topic] = self._begin(partitions)
         return current
 
-    def batch_closed(
+    def on_batch_closed(
         self, topic: str, partition: int, partitions: int, usable: Callable[[int], bool] = lambda _: True
     ) -> None:
         """Moves on after this partition's batch was closed: to the next ``usable`` partition, or just to the next."""

@@ -35,7 +35,7 @@ class Permission(NamedTuple):
         where = f"{self.resource} {', '.join(map(repr, self.names))}" if self.names else f"the {self.resource}"
         return f"the {self.operation} permission on {where}"
 
-    def format_command(self) -> str:
+    def format_grant_command(self) -> str:
         """The command that grants it."""
         flag = "--" + self.resource.replace(" ", "-")
         named = " ".join(f"{flag} {shlex.quote(name)}" for name in self.names or ["NAME"])
@@ -64,7 +64,7 @@ def add_permission(error: KafkaError, permission: Permission) -> KafkaError:
     return named
 
 
-def name_permission(
+def add_missing_permission(
     error: KafkaError,
     operation: Operation,
     *,
@@ -87,10 +87,10 @@ def name_permission(
 
 @contextlib.contextmanager
 def needs_permission(operation: Operation, *, topic: str = "", group: str = "") -> Iterator[None]:
-    """Applies ``name_permission`` to an error of the block."""
+    """Applies ``add_missing_permission`` to an error of the block."""
     try:
         yield
     except KafkaError as error:
-        if (named := name_permission(error, operation, topic=topic, group=group)) is error:
+        if (named := add_missing_permission(error, operation, topic=topic, group=group)) is error:
             raise
         raise named from None

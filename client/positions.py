@@ -17,7 +17,7 @@ from logeion.wire.records import RAW, Form
 from .answers import DEFERRED_RECORDS_MAX, DEFERRED_RECORDS_MIN, Answer, Deferred, Piece
 from .answers import RECORDS_BYTES_MAX as RECORDS_BYTES_MAX
 from .answers import Aborted as Aborted
-from .answers import aborts as aborts
+from .answers import is_abort_marker as is_abort_marker
 from .progress import ReadProgress
 
 # The number of leader epoch changes that a position remembers.
@@ -42,7 +42,7 @@ class TopicPartition(NamedTuple):
     """The partition's number, from 0."""
 
 
-def by_topic(partitions: Iterable[tuple[str, int]]) -> dict[str, list[int]]:
+def partitions_by_topic(partitions: Iterable[tuple[str, int]]) -> dict[str, list[int]]:
     """The numbers of these partitions by topic, as requests list them."""
     found: dict[str, list[int]] = {}
     for topic, partition in partitions:
@@ -50,7 +50,7 @@ def by_topic(partitions: Iterable[tuple[str, int]]) -> dict[str, list[int]]:
     return found
 
 
-def are_ids(topic_ids: Iterable[str]) -> bool:
+def all_topic_ids_known(topic_ids: Iterable[str]) -> bool:
     """Whether a request can identify its topics by these ids: each is known, and the broker has given one."""
     return all(topic_id not in ("", ZERO_UUID) for topic_id in topic_ids)
 
@@ -121,7 +121,7 @@ class Position:
             return False
         return self.stop_at is None or self.next_fetch < self.stop_at
 
-    def follow(self, before: Position) -> None:
+    def inherit_state(self, before: Position) -> None:
         """Takes over the state of ``before``, whose records this position reads again."""
         self.progress, self.epochs, self.topic_id = before.progress, list(before.epochs), before.topic_id
         self.progress.drop_fetched()
@@ -130,7 +130,7 @@ class Position:
         """The leader epoch of the last record before this offset; -1 if unknown."""
         return next((epoch for first, epoch in reversed(self.epochs) if first < offset), -1)
 
-    def led(self, topic_id: str, epoch: int) -> None:
+    def update_leader_epoch(self, topic_id: str, epoch: int) -> None:
         """Notes the topic's id and the current leader epoch.
 
         A new leader's log may have diverged from what was read (KIP-320). The position is then ``doubtful``.
@@ -141,7 +141,7 @@ class Position:
             self.topic_id, self.leader_epoch = topic_id, epoch
             self.doubtful = -1 not in (epoch, last := self.epoch_before(self.next_fetch)) and last != epoch
 
-    def compared(self, end: int) -> bool:
+    def validate_against_leader(self, end: int) -> bool:
         """Notes that the leader's log agrees with what was read up to ``end`` (-1: unknown).
 
         Returns whether reading can continue. If the leader lacks some of the fetched records, those that are not handed
@@ -208,7 +208,7 @@ class Position:
         try:
             answer.decode(records, piece, form, deferred)
         except LogeionError as error:
-            self.fail(error)
+            self.stop_at_decode_error(error)
             freed = self.buffered
             self.batches.clear()
             self.next_fetch = max(self.next_record, answer.after)
@@ -224,11 +224,13 @@ class Position:
             self.batches.clear()
         self.buffered -= freed
         if after > self.next_record:
-            self.progress.fetch(deferred.end if deferred else records[-1].offset + 1 if records else None, after)
+            self.progress.on_batches_fetched(
+                deferred.end if deferred else records[-1].offset + 1 if records else None, after
+            )
             self.next_record = after
         return deferred or records, freed
 
-    def fail(self, error: LogeionError) -> None:
+    def stop_at_decode_error(self, error: LogeionError) -> None:
         """Stops the partition at records that cannot be decoded."""
         error.args = (f"{self.tp.topic}[{self.tp.partition}]: {error}; to read on, seek to a later offset",)
         self.error = error

@@ -47,17 +47,17 @@ _LOGIN = re.compile(_OWN + r"((?P<user>user(\.?name)?|api\.?key)|pass(word)?|api
 _TLS_KEY = re.compile(_OWN + r"(tls\..+|(ca(\.?cert)?|cert(ificate)?|(key|trust)store)\.?(file|location|path))")
 
 
-def dotted(key: str) -> str:
+def to_dotted_key(key: str) -> str:
     """Kafka's spelling of a key such as ``bootstrap_servers`` or ``SASL_PASSWORD``. kcat also allows ``kafka.``."""
     return re.sub(r"[_-]", ".", key.lower()).removeprefix("kafka.")
 
 
-def meant_as_address(properties: Mapping[str, str]) -> str | None:
+def guess_bootstrap_key(properties: Mapping[str, str]) -> str | None:
     """For a profile without an address, the key that seems to name the brokers."""
     for key, value in properties.items():
-        name = dotted(key)
+        name = to_dotted_key(key)
         if (
-            _ADDRESS.search(dotted(f"{key}={value}"))
+            _ADDRESS.search(to_dotted_key(f"{key}={value}"))
             or _HOST_KEY.fullmatch(name)
             or (_LISTENERS.fullmatch(name) and not value.startswith("http"))
             or _BARE_ADDRESS.fullmatch(f"{name}={value}")
@@ -72,23 +72,23 @@ def meant_as_address(properties: Mapping[str, str]) -> str | None:
     return None
 
 
-def check_spellings(properties: Mapping[str, str]) -> None:
+def check_conflicting_spellings(properties: Mapping[str, str]) -> None:
     """Raises ConfigError if two spellings of a security setting differ. Kafka's tools would read only one of them."""
     first: dict[str, str] = {}
     for key, value in properties.items():
-        name = dotted(key)
+        name = to_dotted_key(key)
         decides = name.startswith(("ssl.", "sasl.")) or name in _DECIDING
         if decides and properties[other := first.setdefault(name, key)] != value:
             raise ConfigError(f"{other} and {key} differ: leave one out")
 
 
-def check_unread(unread: Mapping[str, Any], written: Collection[str], settings: Mapping[str, Any]) -> None:
+def check_ignored_keys(unread: Mapping[str, Any], written: Collection[str], settings: Mapping[str, Any]) -> None:
     """Raises ConfigError for a key that would change the connection. ``settings`` are what was read."""
     protocol, mechanism = settings.get("security_protocol", "SASL_SSL"), settings.get("sasl_mechanism")
     for name, value in unread.items():
         if not value or _HARMLESS.fullmatch(name) or _ELSEWHERE.search(name):
             continue
-        if _repeats(name, str(value), settings):
+        if _is_redundant_security_key(name, str(value), settings):
             continue
         of_tls = _TLS_KEY.fullmatch(name) or name.startswith("ssl.")
         if (of_tls and "SSL" not in protocol) or (name.startswith("sasl.") and "SASL" not in protocol):
@@ -110,7 +110,7 @@ def check_unread(unread: Mapping[str, Any], written: Collection[str], settings: 
             raise ConfigError(f"{name} is not supported, and would change the connection; {advice}")
 
 
-def _repeats(name: str, value: str, settings: Mapping[str, Any]) -> bool:
+def _is_redundant_security_key(name: str, value: str, settings: Mapping[str, Any]) -> bool:
     """Whether another client's key for protocol or login says what was read. Raises ConfigError if it differs."""
     protocol = settings.get("security_protocol", "PLAINTEXT")
     if login := _LOGIN.fullmatch(name):

@@ -11,7 +11,7 @@ class ReadProgress:
     """A record is fetched, then handed out or skipped, then finished, then committed.
 
     Each stage is one offset: that after its last record, or -1 for none. So a batch costs as much as one record.
-    ``committable`` never falls, and never passes an unfinished record.
+    ``committable_offset`` never falls, and never passes an unfinished record.
 
     A pause keeps the ReadProgress. A seek, a reset or a new assignment makes a new one, so a record that the program
     finishes late does not count for the new position.
@@ -41,7 +41,7 @@ class ReadProgress:
         self._skips: set[int] = set()  # the offsets of those that a pause or a cancellation may bring back
         self.handed: int = -1
         self.finished: int = -1
-        self._reached = -1  # ``committable`` when a gap was last replaced
+        self._reached = -1  # ``committable_offset`` when a gap was last replaced
         self._floor = -1  # no commit is lower: a request with this offset may have arrived
         self.committed: int = -1
         self.settled: int = start  # the start or the last commit: after an aborted transaction, reading returns here
@@ -49,29 +49,29 @@ class ReadProgress:
         # (offset, metadata, leader epoch) of the group's last commit, unless that commit came from this ReadProgress.
         self.stored: tuple[int, str, int] | None = None
 
-    def replace(self, before: ReadProgress) -> None:
+    def inherit_committed_offset(self, before: ReadProgress) -> None:
         """Takes over the group's offset from before a seek or a reset, unless a commit has left it in doubt."""
         self.committed = before.committed if before._floor <= before.committed else -1
 
-    def keep_start(self) -> None:
+    def mark_start_committable(self) -> None:
         """Makes the next commit include the start, even if no record comes."""
         self.finished = self._floor = self.start
 
     # Reading
 
-    def fetch(self, records_end: int | None, end: int) -> None:
+    def on_batches_fetched(self, records_end: int | None, end: int) -> None:
         """Notes batches up to ``end``. Their records end at ``records_end``; None if they have none."""
-        self._reached = self.committable
+        self._reached = self.committable_offset
         self._fetched = (self._fetched[0] if records_end is None else records_end, end)
 
     def drop_fetched(self) -> None:
         """Notes that the records which the program has not got will be fetched again."""
-        self.fetch(max(self.handed, self.gathered), -1)
+        self.on_batches_fetched(max(self.handed, self.gathered), -1)
 
-    def skip(self, offset: int) -> None:
+    def mark_skipped(self, offset: int) -> None:
         """Notes that the program will not get this record. It is finished as soon as all records before it are."""
         if offset >= self._skipped[1]:
-            self._reached = self.committable
+            self._reached = self.committable_offset
             self._skipped = (max(self.handed, self.gathered), offset + 1)
             if self.gathered <= self.handed:
                 self._skips.clear()
@@ -81,7 +81,7 @@ class ReadProgress:
         """Whether this record, which is read a second time, was skipped the first time."""
         return offset in self._skips
 
-    def finish(self, end: int) -> None:
+    def mark_finished(self, end: int) -> None:
         """Marks the records before ``end`` as finished."""
         if end > self.finished:
             self.finished = end
@@ -89,22 +89,22 @@ class ReadProgress:
     # Committing
 
     @property
-    def committable(self) -> int:
+    def committable_offset(self) -> int:
         """The offset after the finished records, and after the skipped ones and markers that follow; -1: none."""
-        return max(self._past_gaps(self.finished), self._reached)
+        return max(self._offset_after_gaps(self.finished), self._reached)
 
-    def committable_to(self, end: int) -> int:
-        """``committable``, without the records that were handed out from offset ``end`` on."""
-        return max(min(self._past_gaps(end), self.committable) if end >= self.start else -1, self._floor)
+    def committable_offset_up_to(self, end: int) -> int:
+        """``committable_offset``, without the records that were handed out from offset ``end`` on."""
+        return max(min(self._offset_after_gaps(end), self.committable_offset) if end >= self.start else -1, self._floor)
 
-    def _past_gaps(self, offset: int) -> int:
+    def _offset_after_gaps(self, offset: int) -> int:
         for after, end in (self._skipped, self._fetched):
             if after <= offset < end:
                 offset = end
         return offset
 
     @property
-    def ahead(self) -> bool:
+    def has_uncommitted_records(self) -> bool:
         """Whether the program has finished records that are not committed."""
         return self.finished > self.settled
 

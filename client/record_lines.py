@@ -31,7 +31,7 @@ class Decoded(NamedTuple):
     parts: dict[str, tuple[int | str, str]]
     decimals: tuple[str, ...] = ()  # the value's fields that are numbers, although the JSON has them as strings
 
-    def as_text(self) -> Record:
+    def to_json_text_record(self) -> Record:
         """The record with the JSON texts in place of the bytes."""
         raw, texts = (
             self.record,
@@ -43,7 +43,7 @@ class Decoded(NamedTuple):
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
-def write_line(topic: str, partition: int, record: Record | Decoded) -> str:
+def format_json_line(topic: str, partition: int, record: Record | Decoded) -> str:
     """The record as JSON, without a line end."""
     record, decoded = record[:2] if isinstance(record, Decoded) else (record, {})
     shown: dict[str, Any] = {
@@ -51,7 +51,7 @@ def write_line(topic: str, partition: int, record: Record | Decoded) -> str:
         "partition": partition,
         "offset": record.offset,
         "timestamp": record.timestamp,
-        "time": iso(record.timestamp),
+        "time": format_iso_time(record.timestamp),
         "key": None,
         "value": None,
         "headers": [],
@@ -65,11 +65,11 @@ def write_line(topic: str, partition: int, record: Record | Decoded) -> str:
             try:
                 shown[name] = content.decode()
             except UnicodeDecodeError:
-                shown[name] = as_text(content)
+                shown[name] = decode_text(content)
                 exact[name + "_base64"] = _base64(content)
     if record.headers:
         headers = [(name.encode("utf-8", "surrogateescape"), content) for name, content in record.headers]
-        shown["headers"] = [[as_text(name), as_text(content)] for name, content in headers]
+        shown["headers"] = [[decode_text(name), decode_text(content)] for name, content in headers]
         if not all(_is_text(name) and (content is None or _is_text(content)) for name, content in headers):
             exact["headers_base64"] = [
                 [_base64(name), None if content is None else _base64(content)] for name, content in headers
@@ -77,7 +77,7 @@ def write_line(topic: str, partition: int, record: Record | Decoded) -> str:
     return _encode(shown | exact if exact else shown)
 
 
-def iso(timestamp_ms: int) -> str | None:
+def format_iso_time(timestamp_ms: int) -> str | None:
     """The time in ISO form; None without a timestamp, or for one outside of the calendar."""
     if timestamp_ms == NO_TIMESTAMP:
         return None
@@ -87,7 +87,7 @@ def iso(timestamp_ms: int) -> str | None:
         return None
 
 
-def as_text(content: bytes | None) -> str | None:
+def decode_text(content: bytes | None) -> str | None:
     """The text of these bytes in UTF-8. Invalid bytes are shown as \\xNN."""
     if content is None or len(content) <= SLICE:
         return None if content is None else content.decode(errors="backslashreplace")

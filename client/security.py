@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, Protocol, TypedDict
 
-from logeion.spelling import expanded
-from logeion.trust import new_context
+from logeion.spelling import expand_home
+from logeion.trust import new_ssl_context
 from logeion.wire.errors import ConfigError
 
 from . import stores
@@ -93,14 +93,14 @@ class TlsFiles:
         self._settings = {name: value for name, value in settings.items() if name.startswith("ssl_")}
         self._context = tls_context(settings)
         # The program may change its working directory.
-        paths = {name: Path(expanded(settings[name])).absolute() for name in _FILES if settings.get(name)}
+        paths = {name: Path(expand_home(settings[name])).absolute() for name in _FILES if settings.get(name)}
         self._settings.update(paths)
         self._paths = list(paths.values())
-        self._stamps = self._read_stamps()
+        self._stamps = self._stat_files()
 
-    def get(self) -> ssl.SSLContext:
+    def current_context(self) -> ssl.SSLContext:
         """The last good context stays while a file is missing or unusable: certificate and key change one by one."""
-        stamps = self._read_stamps()
+        stamps = self._stat_files()
         if stamps and stamps != self._stamps:
             self._stamps = stamps
             try:
@@ -109,7 +109,7 @@ class TlsFiles:
                 log.warning("the earlier TLS files stay in use: %s", error)
         return self._context
 
-    def _read_stamps(self) -> list[tuple[int, int, int]]:
+    def _stat_files(self) -> list[tuple[int, int, int]]:
         """Empty if a file is missing, or is a pipe, which can be read only once."""
         try:
             found = [path.stat() for path in self._paths]
@@ -130,7 +130,7 @@ class Security:
     @property
     def tls(self) -> ssl.SSLContext | None:
         """The TLS context for the next connection."""
-        return self.context.get() if isinstance(self.context, TlsFiles) else self.context
+        return self.context.current_context() if isinstance(self.context, TlsFiles) else self.context
 
     @property
     def protocol(self) -> str:
@@ -141,7 +141,7 @@ class Security:
 PLAINTEXT: Security = Security()
 
 
-def security_of(settings: Mapping[str, Any]) -> Security:
+def security_from_settings(settings: Mapping[str, Any]) -> Security:
     """The security that these checked settings ask for. Reads the files that they name. Raises ConfigError."""
     protocol = settings.get("security_protocol")
     if protocol is None:
@@ -152,11 +152,11 @@ def security_of(settings: Mapping[str, Any]) -> Security:
         return PLAINTEXT
     return Security(
         (settings.get("ssl_context") or TlsFiles(settings)) if protocol.endswith("SSL") else None,
-        _login(settings) if protocol.startswith("SASL") else None,
+        _login_from_settings(settings) if protocol.startswith("SASL") else None,
     )
 
 
-def _login(settings: Mapping[str, Any]) -> Login:
+def _login_from_settings(settings: Mapping[str, Any]) -> Login:
     mechanism = settings.get("sasl_mechanism")
     if mechanism is None:
         raise ConfigError("SASL needs sasl_mechanism: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")
@@ -173,7 +173,7 @@ def _login(settings: Mapping[str, Any]) -> Login:
 
 def tls_context(settings: Mapping[str, Any]) -> ssl.SSLContext:
     """The context that the ``ssl_*`` settings ask for. Reads the files that they name. Raises ConfigError."""
-    context = new_context(dials=True)
+    context = new_ssl_context(dials=True)
     context.check_hostname = settings.get("ssl_check_hostname", True)
     if settings.get("ssl_verify") is False:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -190,26 +190,26 @@ def tls_context(settings: Mapping[str, Any]) -> ssl.SSLContext:
     for name in ("ssl_cafile", "ssl_cadata", "ssl_crlfile", "ssl_certfile", "ssl_ciphers"):
         try:
             if settings.get(name):
-                _load(context, name, settings)
+                _load_tls_setting(context, name, settings)
         except (OSError, TypeError, ValueError) as cause:
-            raise _unusable(name, settings, cause) from cause
+            raise _unusable_tls_file_error(name, settings, cause) from cause
     return context
 
 
-def _load(context: ssl.SSLContext, name: str, settings: Mapping[str, Any]) -> None:
-    if name == "ssl_cafile" and (store := stores.read(expanded(settings[name]))):
-        stores.trust(context, store, settings.get("ssl_truststore_password"))
-    elif name == "ssl_certfile" and (store := stores.read(expanded(settings[name]))):
-        stores.identify(context, store, settings.get("ssl_keystore_password") or settings.get("ssl_password"))
+def _load_tls_setting(context: ssl.SSLContext, name: str, settings: Mapping[str, Any]) -> None:
+    if name == "ssl_cafile" and (store := stores.read_pkcs12(expand_home(settings[name]))):
+        stores.load_truststore(context, store, settings.get("ssl_truststore_password"))
+    elif name == "ssl_certfile" and (store := stores.read_pkcs12(expand_home(settings[name]))):
+        stores.load_keystore(context, store, settings.get("ssl_keystore_password") or settings.get("ssl_password"))
     elif name == "ssl_certfile":
-        key = expanded(settings["ssl_keyfile"]) if settings.get("ssl_keyfile") else None
+        key = expand_home(settings["ssl_keyfile"]) if settings.get("ssl_keyfile") else None
         # Without a password OpenSSL would ask for one at the terminal.
-        context.load_cert_chain(expanded(settings[name]), key, settings.get("ssl_password") or "")
+        context.load_cert_chain(expand_home(settings[name]), key, settings.get("ssl_password") or "")
     elif name == "ssl_ciphers":
         context.set_ciphers(settings[name])
     elif name == "ssl_cadata":
         context.load_verify_locations(cadata=settings[name])
-    elif (path := Path(expanded(settings[name]))).is_dir():
+    elif (path := Path(expand_home(settings[name]))).is_dir():
         if not any(path.glob("????????.*0")):
             raise ValueError("OpenSSL finds the certificates in a folder only after `openssl rehash FOLDER`")
         context.load_verify_locations(capath=path)
@@ -217,7 +217,7 @@ def _load(context: ssl.SSLContext, name: str, settings: Mapping[str, Any]) -> No
         context.load_verify_locations(path)
 
 
-def _unusable(name: str, settings: Mapping[str, Any], cause: Exception) -> ConfigError:
+def _unusable_tls_file_error(name: str, settings: Mapping[str, Any], cause: Exception) -> ConfigError:
     which = name if name == "ssl_cadata" else f"{name} {str(settings[name])!r}"
     advice = {
         "ssl_certfile": "check that it and ssl_keyfile are PEM files of one key, and check ssl_password",

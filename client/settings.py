@@ -17,11 +17,11 @@ from typing import Any, ForwardRef, Literal, TypedDict, Union, get_args, get_ori
 from logeion.wire.errors import ConfigError
 
 from . import instance
-from .arguments import checked_argument
+from .arguments import coerce_argument
 from .errors import ArgumentError
-from .kafka_names import translated
+from .kafka_names import translate_settings
 from .partitioner import Partitioner
-from .security import SecuritySettings, TokenProvider, security_of
+from .security import SecuritySettings, TokenProvider, security_from_settings
 
 
 class RegistrySettings(TypedDict, total=False):
@@ -226,7 +226,7 @@ ABSENT = {
 _NEVER_NONE = (str, Sequence[str], Callable[[Any], bytes | None])
 
 
-def checked(kind: type, given: Mapping[str, Any], config: Mapping[str, Any] | None = None) -> dict[str, Any]:
+def validate_settings(kind: type, given: Mapping[str, Any], config: Mapping[str, Any] | None = None) -> dict[str, Any]:
     """The settings in ``given`` and ``config`` by their Python names; ``kind`` is one of the classes above.
 
     Raises ConfigError for an unknown name or value, and for a setting that is in both ``given`` and ``config``.
@@ -235,32 +235,32 @@ def checked(kind: type, given: Mapping[str, Any], config: Mapping[str, Any] | No
     for base in reversed(kind.__mro__):
         known |= getattr(base, "__annotations__", {})
     found: dict[str, Any] = {}
-    hints = _hints(kind)
+    hints = _cached_type_hints(kind)
     for name, value in given.items():
-        _known(name, name, known)
-        found[name] = _typed(name, value, hints[name])
-    for dotted, value in translated(checked_argument("config", config, Mapping[str, Any] | None) or {}).items():
+        _check_setting_name(name, name, known)
+        found[name] = _coerce_value(name, value, hints[name])
+    for dotted, value in translate_settings(coerce_argument("config", config, Mapping[str, Any] | None) or {}).items():
         name = dotted.replace(".", "_")
-        _known(name, dotted, known)
+        _check_setting_name(name, dotted, known)
         if name in found:
             raise ConfigError(f"{name} is given twice, as an argument and as {dotted!r} in config: leave one out")
-        read = _read(dotted, value, _declared(known[name])) if isinstance(value, str) else value
-        found[name] = _typed(dotted, read, hints[name])
+        read = _parse_property_value(dotted, value, _annotation_text(known[name])) if isinstance(value, str) else value
+        found[name] = _coerce_value(dotted, read, hints[name])
     # None for a setting that has no meaning for it stands for the default.
     return {name: value for name, value in found.items() if value is not None or hints[name] not in _NEVER_NONE}
 
 
-def _typed(written: str, value: Any, hint: Any) -> Any:
+def _coerce_value(written: str, value: Any, hint: Any) -> Any:
     """The value as the setting's type. Raises ConfigError."""
-    _one_of(written, value, hint)
+    _check_number_or_choice(written, value, hint)
     if value is None or hint in (int, float):
         return value
     if written.startswith("ssl") and hint is not bool and (isinstance(value, bytes) or callable(value)):
         return value  # Python's ssl takes these too
-    return checked_argument(written, value, hint)
+    return coerce_argument(written, value, hint)
 
 
-def _known(name: str, written: str, known: Mapping[str, Any]) -> None:
+def _check_setting_name(name: str, written: str, known: Mapping[str, Any]) -> None:
     if name in known:
         return
     if name in ABSENT:
@@ -270,11 +270,11 @@ def _known(name: str, written: str, known: Mapping[str, Any]) -> None:
     close = difflib.get_close_matches(name, known, n=1)
     raise ConfigError(
         f"unknown setting {written!r}"
-        + (f"; did you mean {close[0]}?" if close else f"; the settings are {_list(known)}")
+        + (f"; did you mean {close[0]}?" if close else f"; the settings are {_format_names(known)}")
     )
 
 
-def _one_of(written: str, value: Any, hint: Any) -> None:
+def _check_number_or_choice(written: str, value: Any, hint: Any) -> None:
     """Raises ConfigError if ``value`` is not a number though it must be, or not one of the listed values."""
     if hint in (int, float) and (isinstance(value, bool) or not isinstance(value, Real) or value != value):
         raise ArgumentError(f"{written}={value!r}: must be a number")
@@ -292,19 +292,19 @@ def _one_of(written: str, value: Any, hint: Any) -> None:
 
 
 @functools.cache
-def _hints(kind: type) -> dict[str, Any]:
+def _cached_type_hints(kind: type) -> dict[str, Any]:
     return get_type_hints(kind)
 
 
-def _list(known: Mapping[str, Any]) -> str:
+def _format_names(known: Mapping[str, Any]) -> str:
     return ", ".join(sorted(known))
 
 
-def _declared(annotation: object) -> str:
+def _annotation_text(annotation: object) -> str:
     return annotation.__forward_arg__ if isinstance(annotation, ForwardRef) else str(annotation)
 
 
-def _read(name: str, text: str, declared: str) -> Any:
+def _parse_property_value(name: str, text: str, declared: str) -> Any:
     """The value of ``text`` from a properties file; ``declared`` is the setting's annotation as written above."""
     try:
         if declared == "int":
@@ -327,7 +327,7 @@ def _read(name: str, text: str, declared: str) -> Any:
 
 
 def cluster_settings(settings: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
-    """(bootstrap addresses, other arguments of ``Cluster``) from settings that are already ``checked``."""
+    """(bootstrap addresses, other arguments of ``Cluster``) from settings that are already ``validate_settings``."""
     bootstrap = settings["bootstrap_servers"] if "bootstrap_servers" in settings else instance.bootstrap()
     if not isinstance(bootstrap, str):
         parts = list(bootstrap) if isinstance(bootstrap, Iterable) else [bootstrap]
@@ -342,6 +342,6 @@ def cluster_settings(settings: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     taken: dict[str, Any] = {new: settings[old] / 1000 for old, new in renamed.items() if old in settings}
     if "client_id" in settings:
         taken["client_id"] = settings["client_id"]
-    if "bootstrap_servers" not in settings and instance.names_bootstrap():
+    if "bootstrap_servers" not in settings and instance.has_bootstrap_variable():
         taken["variable"] = instance.BOOTSTRAP
-    return bootstrap, taken | {"security": security_of(settings), "settings": dict(settings)}
+    return bootstrap, taken | {"security": security_from_settings(settings), "settings": dict(settings)}

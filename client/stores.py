@@ -21,7 +21,7 @@ class StoreError(ValueError):
     """A store cannot be used. The text says what to do."""
 
 
-def read(file: str) -> bytes | None:
+def read_pkcs12(file: str) -> bytes | None:
     """The file's content if it is a PKCS12 store. Raises StoreError, OSError."""
     path = Path(file)
     if not path.is_file():
@@ -37,19 +37,19 @@ def read(file: str) -> bytes | None:
         return start + opened.read(STORE_BYTES_MAX)
 
 
-def trust(context: ssl.SSLContext, store: bytes, password: str | None) -> None:
+def load_truststore(context: ssl.SSLContext, store: bytes, password: str | None) -> None:
     """Has the context trust every certificate of the store. Raises StoreError."""
-    _, own, others = _opened(store, password, "ssl.truststore.password")
+    _, own, others = _parse_pkcs12(store, password, "ssl.truststore.password")
     if not own and not others:
         raise StoreError("the store has no certificate")
-    context.load_verify_locations(cadata=_pem([own, *others] if own else others).decode())
+    context.load_verify_locations(cadata=_encode_pem([own, *others] if own else others).decode())
 
 
-def identify(context: ssl.SSLContext, store: bytes, password: str | None) -> None:
+def load_keystore(context: ssl.SSLContext, store: bytes, password: str | None) -> None:
     """Has the context show the certificate of the store's first key, with its chain. Raises StoreError, OSError."""
     from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, Encoding, PrivateFormat
 
-    key, own, others = _opened(store, password, "ssl.keystore.password")
+    key, own, others = _parse_pkcs12(store, password, "ssl.keystore.password")
     if key is None or own is None:
         raise StoreError("the store has no key with a certificate; a trust store belongs in ssl.truststore.location")
     # The store may also hold authorities that are no part of the chain.
@@ -61,11 +61,11 @@ def identify(context: ssl.SSLContext, store: bytes, password: str | None) -> Non
     sealed = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(once))
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / "key.pem"
-        path.write_bytes(sealed + _pem(chain))
+        path.write_bytes(sealed + _encode_pem(chain))
         context.load_cert_chain(path, password=once)
 
 
-def _opened(store: bytes, password: str | None, setting: str) -> tuple[Any, Any, list[Any]]:
+def _parse_pkcs12(store: bytes, password: str | None, setting: str) -> tuple[Any, Any, list[Any]]:
     """The key, its certificate, and the other certificates."""
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives.serialization.pkcs12 import load_key_and_certificates
@@ -77,7 +77,7 @@ def _opened(store: bytes, password: str | None, setting: str) -> tuple[Any, Any,
         raise StoreError(f"{what}, or the PKCS12 store is damaged") from cause
 
 
-def _pem(certificates: list[Any]) -> bytes:
+def _encode_pem(certificates: list[Any]) -> bytes:
     from cryptography.hazmat.primitives.serialization import Encoding
 
     return b"".join(certificate.public_bytes(Encoding.PEM) for certificate in certificates)

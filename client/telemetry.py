@@ -31,7 +31,7 @@ class Span(Protocol):
     def enter(self) -> None:
         """Makes this the current span of the calling thread or task."""
 
-    def stored(self, partition: int, offset: int) -> None:
+    def set_record_position(self, partition: int, offset: int) -> None:
         """Notes the place of a record that was sent."""
 
     def end(self, error: BaseException | str | None = None) -> None:
@@ -50,7 +50,7 @@ class Tracer(Protocol):
     def process(self, group: str, topic: str, partition: int, offset: int, headers: Headers, attempt: int = 0) -> Span:
         """The span of handling a record, in the trace that its headers name. ``attempt`` counts from 1; 0: unknown."""
 
-    def process_batch(self, group: str, records: Sequence[tuple[str, Headers]]) -> Span:
+    def start_batch_span(self, group: str, records: Sequence[tuple[str, Headers]]) -> Span:
         """The span of handling several records, given as (topic, headers). It has links to their traces."""
 
 
@@ -102,7 +102,7 @@ class Gauge:
         """Forgets all sources."""
         self._sources: dict[object, weakref.WeakMethod[Callable[[], Samples]]] = {}
 
-    def watch(self, source: Callable[[], Samples]) -> None:
+    def add_source(self, source: Callable[[], Samples]) -> None:
         """Adds a bound method as a source, for as long as its object lives. Any thread may call that method."""
         key = object()
         self._sources[key] = weakref.WeakMethod(source, lambda _: self._sources.pop(key, None))
@@ -135,10 +135,10 @@ def error_type(error: BaseException | str | None) -> str:
     return type(error).__qualname__ if isinstance(error, BaseException) else error or ""
 
 
-def _in_child() -> None:
+def _reset_metrics_after_fork() -> None:
     for metric in METRICS:
         metric.reset()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_in_child)
+    os.register_at_fork(after_in_child=_reset_metrics_after_fork)

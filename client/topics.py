@@ -23,8 +23,8 @@ from logeion.wire.errors import ConfigError
 from logeion.wire.records import Record as RawRecord
 
 from .codecs import SchemaCodec, schema_codec
-from .codecs.exact import Coding, check_unions, exact
-from .codecs.hints import branches, has_model
+from .codecs.exact import Coding, build_round_trip_encoder, check_unions
+from .codecs.hints import contains_pydantic_model, union_members
 from .codecs.models import model_coding
 from .errors import ArgumentError, ClientError
 from .positions import TopicPartition
@@ -206,7 +206,7 @@ class Topic(Generic[K, V]):
     def state_coders(self) -> tuple[Callable[[K], bytes], Callable[[V], bytes], Callable[[bytes], V]]:
         """Internal: ``coders`` that also refuse a change in an untyped place, such as a tuple that would come back as a
         list."""
-        return self._coders_of("key", converts=False)[0], *self._coders_of("value", converts=False)
+        return self._key_or_value_coders("key", converts=False)[0], *self._key_or_value_coders("value", converts=False)
 
     def with_tombstones(self) -> Topic[K, V | None]:
         """This topic, but a record without a value is read with the value None, whatever the type."""
@@ -221,13 +221,17 @@ class Topic(Generic[K, V]):
             for part, kind in (("key", key), ("value", value))
             if codec not in ("json", "msgpack") and kind is not bytes and kind is not str
         }
-        self._encode_key, self.decode_key = self._coders_of("key", converts=True)
-        self._encode_value, self._decode_value = self._coders_of("value", converts=True)
+        self._encode_key, self.decode_key = self._key_or_value_coders("key", converts=True)
+        self._encode_value, self._decode_value = self._key_or_value_coders("value", converts=True)
 
-    def _coders_of(self, part: str, *, converts: bool) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
+    def _key_or_value_coders(
+        self, part: str, *, converts: bool
+    ) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
         key, value, codec = self._types
         is_key = part == "key"
-        return _coders(key if is_key else value, codec, self.schemas.get(part), is_key=is_key, converts=converts)
+        return _make_encoder_and_decoder(
+            key if is_key else value, codec, self.schemas.get(part), is_key=is_key, converts=converts
+        )
 
     def __getstate__(self) -> dict[str, Any]:
         # The coding functions cannot be pickled: the other process makes its own.
@@ -268,7 +272,7 @@ class Topic(Generic[K, V]):
                 part = "value"
                 value = self.decode_value(value)
             except ValueError as cause:
-                raise _undecodable(where, raw, part, cause) from cause
+                raise _make_decode_error(where, raw, part, cause) from cause
         return Record(where.topic, where.partition, raw.offset, raw.timestamp, key, value, raw.headers)
 
     def read_by(
@@ -284,7 +288,7 @@ class Topic(Generic[K, V]):
             part = "value"
             value = self.decode_value(value) if read_value is None or value is None else read_value(value, raw.headers)
         except ValueError as cause:
-            raise _undecodable(where, raw, part, cause) from cause
+            raise _make_decode_error(where, raw, part, cause) from cause
         return Record(where.topic, where.partition, raw.offset, raw.timestamp, key, value, raw.headers)
 
 
@@ -326,11 +330,11 @@ def failure_headers(where: TopicPartition, raw: RawRecord, error: str) -> list[t
     ]
 
 
-def _undecodable(where: TopicPartition, raw: RawRecord, part: str, cause: ValueError) -> DecodeError:
+def _make_decode_error(where: TopicPartition, raw: RawRecord, part: str, cause: ValueError) -> DecodeError:
     return DecodeError(where, raw, f"the {part} cannot be decoded: {cause}")
 
 
-def _coders(
+def _make_encoder_and_decoder(
     kind: Any, codec: Codec, by_schema: SchemaCodec | None, *, is_key: bool, converts: bool
 ) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
     if kind is bytes:
@@ -338,23 +342,23 @@ def _coders(
     if kind is str:
         return _text_encoder("key" if is_key else "value"), _decode_text
     if by_schema is None:
-        coding = _coding(kind, codec, is_key)
+        coding = _coding_for_type(kind, codec, is_key)
     elif by_schema.writer is None:
         return by_schema.encode, by_schema.decode
     else:
         coding = Coding(by_schema.encode, by_schema.decode, by_schema.writer)
-    return exact(kind, coding, converts=converts), coding.read
+    return build_round_trip_encoder(kind, coding, converts=converts), coding.read
 
 
-def _coding(kind: Any, codec: Codec, is_key: bool) -> Coding:
+def _coding_for_type(kind: Any, codec: Codec, is_key: bool) -> Coding:
     if codec != "json" and hasattr(kind, "model_validate_json"):
         raise ConfigError(f"{kind.__name__} is a pydantic model, which can only be JSON or Avro, not {codec}")
-    if codec == "msgpack" or not has_model(kind):
+    if codec == "msgpack" or not contains_pydantic_model(kind):
         check_unions(kind)
     try:
         if codec == "msgpack":
             return Coding(msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(kind).decode, "msgpack")
-        if has_model(kind):
+        if contains_pydantic_model(kind):
             return model_coding(kind, is_key=is_key)
         return Coding(msgspec.json.Encoder().encode, msgspec.json.Decoder(kind).decode, "json")
     except (TypeError, RuntimeError) as cause:
@@ -389,8 +393,8 @@ def _decode_text(data: bytes) -> str:
 
 
 def _allows_none(kind: Any) -> bool:
-    if has_model(kind) or kind is str:
-        return type(None) in branches(kind)
+    if contains_pydantic_model(kind) or kind is str:
+        return type(None) in union_members(kind)
     try:
         msgspec.convert(None, kind)
     except (msgspec.ValidationError, TypeError):

@@ -11,7 +11,7 @@ _NAME = re.compile(r"[a-z0-9_][a-z0-9_-]{0,62}(\.[a-z0-9_][a-z0-9_-]{0,62})*")
 _NAME_MAX = 253
 
 
-def ip_of(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+def parse_ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     """The address that this text spells, without brackets and zone. None for a name."""
     if ":" in host:
         host = host.removeprefix("[").removesuffix("]").partition("%")[0]
@@ -21,12 +21,12 @@ def ip_of(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
         return None
 
 
-def canonical(host: str) -> str:
+def canonical_host(host: str) -> str:
     """One text for all spellings of a host, as certificates have it: ASCII, in lower case, without a final dot.
 
     This form is for comparisons. A look-up takes the host as it was written, because the final dot counts there.
     """
-    if (address := ip_of(host)) is not None:
+    if (address := parse_ip(host)) is not None:
         return str(address)
     if not host.isascii():
         with contextlib.suppress(UnicodeError):
@@ -36,13 +36,13 @@ def canonical(host: str) -> str:
 
 def is_host(text: str) -> bool:
     """Whether this is a host's name or address, without a port."""
-    name = canonical(text)
-    return ip_of(text) is not None or (len(name) <= _NAME_MAX and _NAME.fullmatch(name) is not None)
+    name = canonical_host(text)
+    return parse_ip(text) is not None or (len(name) <= _NAME_MAX and _NAME.fullmatch(name) is not None)
 
 
 def is_loopback(host: str) -> bool:
     """Whether only this machine can connect to this host. A name other than ``localhost`` is not looked up: False."""
-    address = ip_of(host)
+    address = parse_ip(host)
     if address is None:
-        return canonical(host) == "localhost"
+        return canonical_host(host) == "localhost"
     return (getattr(address, "ipv4_mapped", None) or address).is_loopback

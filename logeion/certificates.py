@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from logeion.addresses import canonical, ip_of
+from logeion.addresses import canonical_host, parse_ip
 from logeion.wire.errors import ConfigError
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
@@ -38,7 +38,7 @@ class Authority:
 
     def __init__(self, directory: Path, name: str = "ca") -> None:
         directory.mkdir(parents=True, exist_ok=True)
-        files = files_of(directory, name)
+        files = cert_and_key_paths(directory, name)
         self.cert_file: Path = files.cert_file
         if not any(file.exists() for file in files):
             _create_authority(files, name)
@@ -54,7 +54,7 @@ class Authority:
             raise ConfigError(f"{files.key_file} is not the EC or RSA key of {files.cert_file}")
         self._key = key
 
-    def issue(self, name: str, *, hosts: Sequence[str] = (), subject: str = "", days: int = DAYS) -> Issued:
+    def issue_certificate(self, name: str, *, hosts: Sequence[str] = (), subject: str = "", days: int = DAYS) -> Issued:
         """Write ``NAME.pem`` and ``NAME.key`` beside the authority, in place of earlier files.
 
         With ``hosts`` (names or addresses) the certificate is a node's, otherwise a client's. ``subject`` is written as
@@ -63,19 +63,21 @@ class Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         purposes = [ExtendedKeyUsageOID.CLIENT_AUTH, *([ExtendedKeyUsageOID.SERVER_AUTH] if hosts else [])]
         builder = (
-            _builder(x509.Name.from_rfc4514_string(subject) if subject else _named(name), key, days, authority=False)
+            _certificate_builder(
+                x509.Name.from_rfc4514_string(subject) if subject else _x509_name(name), key, days, authority=False
+            )
             .issuer_name(self._certificate.subject)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
             .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
         )
         if hosts:
-            builder = builder.add_extension(x509.SubjectAlternativeName(map(_host, hosts)), critical=False)
-        files = files_of(self.cert_file.parent, name)
-        _save(files, builder.sign(self._key, hashes.SHA256()), key)
+            builder = builder.add_extension(x509.SubjectAlternativeName(map(_subject_alt_name, hosts)), critical=False)
+        files = cert_and_key_paths(self.cert_file.parent, name)
+        _save_cert_and_key(files, builder.sign(self._key, hashes.SHA256()), key)
         return files
 
 
-def files_of(directory: Path, name: str) -> Issued:
+def cert_and_key_paths(directory: Path, name: str) -> Issued:
     """Where the certificate of this name and its key are kept."""
     return Issued(directory / f"{name}.pem", directory / f"{name}.key")
 
@@ -83,12 +85,12 @@ def files_of(directory: Path, name: str) -> Issued:
 def _create_authority(files: Issued, name: str) -> None:
     key = ec.generate_private_key(ec.SECP256R1())
     # An old and a new authority stand in one file while one replaces the other, so their subjects must differ.
-    subject = _named(f"Logeion {name} {secrets.token_hex(4)}")
-    builder = _builder(subject, key, AUTHORITY_DAYS, authority=True).issuer_name(subject)
-    _save(files, builder.sign(key, hashes.SHA256()), key)
+    subject = _x509_name(f"Logeion {name} {secrets.token_hex(4)}")
+    builder = _certificate_builder(subject, key, AUTHORITY_DAYS, authority=True).issuer_name(subject)
+    _save_cert_and_key(files, builder.sign(key, hashes.SHA256()), key)
 
 
-def _builder(
+def _certificate_builder(
     subject: x509.Name, key: ec.EllipticCurvePrivateKey, days: int, *, authority: bool
 ) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
@@ -117,23 +119,23 @@ def _builder(
     )
 
 
-def _named(common_name: str) -> x509.Name:
+def _x509_name(common_name: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
 
 
-def _host(host: str) -> x509.GeneralName:
-    address = ip_of(host)
-    return x509.DNSName(canonical(host)) if address is None else x509.IPAddress(address)
+def _subject_alt_name(host: str) -> x509.GeneralName:
+    address = parse_ip(host)
+    return x509.DNSName(canonical_host(host)) if address is None else x509.IPAddress(address)
 
 
-def _save(files: Issued, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
+def _save_cert_and_key(files: Issued, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
     pem = serialization.Encoding.PEM
     secret = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-    _replace(files.key_file, secret, 0o600)
-    _replace(files.cert_file, certificate.public_bytes(pem), 0o644)
+    _write_atomically(files.key_file, secret, 0o600)
+    _write_atomically(files.cert_file, certificate.public_bytes(pem), 0o644)
 
 
-def _replace(path: Path, data: bytes, mode: int) -> None:
+def _write_atomically(path: Path, data: bytes, mode: int) -> None:
     """Write by a rename, because a running node may read the file at any time."""
     new = path.with_name(f"{path.name}.new")
     new.unlink(missing_ok=True)

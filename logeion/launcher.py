@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from logeion.client import clock
-from logeion.host import descendants, living
+from logeion.host import descendants, running_pids
 
 PROGRAM = (sys.executable, "-m", "logeion")
 POLL_S = 0.003
@@ -36,12 +36,12 @@ class Launcher:
         self.program: Sequence[str] = PROGRAM
         self.process: subprocess.Popen[bytes] | None = None
 
-    def up(self, *flags: str) -> list[str]:
+    def up_command(self, *flags: str) -> list[str]:
         """The command line of ``logeion up``. The ports are free ones, unless the flags name others."""
         files = ["--data", str(self.data), "--ready-file", str(self.ready_file)]
         return [*self.program, "up", "--port", "0", "--admin-port", "0", *files, *flags]
 
-    def serve(self, config: Path, *flags: str) -> list[str]:
+    def serve_command(self, config: Path, *flags: str) -> list[str]:
         """The command line of ``logeion serve``."""
         return [*self.program, "serve", "--config", str(config), "--ready-file", str(self.ready_file), *flags]
 
@@ -65,18 +65,18 @@ class Launcher:
         """``host:port`` of each Kafka listener."""
         return self.ready_file.read_text().split()
 
-    def read_details(self) -> dict[str, Any]:
+    def read_node_details(self) -> dict[str, Any]:
         """The nodes' addresses and pids. The command writes them again when a node has come back."""
         details: dict[str, Any] = json.loads(Path(f"{self.ready_file}.json").read_text())
         return details
 
-    def tail(self, lines: int = 60) -> str:
+    def log_tail(self, lines: int = 60) -> str:
         """The end of the log."""
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
 
     def terminate(self) -> set[int]:
-        """Sends SIGTERM, and does not wait. Returns the processes that must end now, for ``await_end``."""
-        tree = _tree(self.process)
+        """Sends SIGTERM, and does not wait. Returns the processes that must end now, for ``wait_or_kill``."""
+        tree = _process_tree_pids(self.process)
         if self.process is not None:
             self.process.terminate()
         return tree
@@ -89,7 +89,7 @@ def spawn(command: Sequence[str], log: Path, **options: Any) -> subprocess.Popen
         return subprocess.Popen(command, **streams | options)
 
 
-def await_end(process: subprocess.Popen[bytes] | None, seconds: float, tree: Iterable[int] = ()) -> None:
+def wait_or_kill(process: subprocess.Popen[bytes] | None, seconds: float, tree: Iterable[int] = ()) -> None:
     """Waits for the end of this process and of those in ``tree``. Kills what still runs after ``seconds``."""
     if process is None:
         return
@@ -97,10 +97,10 @@ def await_end(process: subprocess.Popen[bytes] | None, seconds: float, tree: Ite
     try:
         process.wait(seconds)
     except subprocess.TimeoutExpired:
-        left |= _tree(process)
+        left |= _process_tree_pids(process)
         process.kill()
         process.wait()
-    while (left := living(left)) and clock.now() < kill_at + KILLED_S:
+    while (left := running_pids(left)) and clock.now() < kill_at + KILLED_S:
         if clock.now() >= kill_at:
             for pid in left:
                 with contextlib.suppress(ProcessLookupError):
@@ -108,6 +108,6 @@ def await_end(process: subprocess.Popen[bytes] | None, seconds: float, tree: Ite
         time.sleep(POLL_S)
 
 
-def _tree(process: subprocess.Popen[bytes] | None) -> set[int]:
+def _process_tree_pids(process: subprocess.Popen[bytes] | None) -> set[int]:
     """This process and all below it. They can only be found while it runs."""
     return set() if process is None or process.poll() is not None else set(descendants([process.pid]))

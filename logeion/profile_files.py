@@ -7,7 +7,7 @@ import os
 import re
 from pathlib import Path
 
-from logeion.spelling import expanded
+from logeion.spelling import expand_home
 
 SUFFIX = ".properties"
 FILE_MAX = 1 << 20
@@ -21,15 +21,15 @@ class ProfileError(Exception):
     """A profile cannot be used. A command makes a usage error of that, and the client a ConfigError."""
 
 
-def user_path(text: str) -> Path:
+def expand_user_path(text: str) -> Path:
     """The path with its ``~`` replaced. Raises ProfileError."""
     try:
-        return Path(expanded(text))
+        return Path(expand_home(text))
     except ValueError as error:
         raise ProfileError(f"{text}: {error}") from None
 
 
-def folder() -> Path:
+def profiles_directory() -> Path:
     """Where the named profiles are."""
     base = os.path.expanduser(os.environ.get("XDG_CONFIG_HOME") or "~/.config")
     if base.startswith("~"):
@@ -37,42 +37,42 @@ def folder() -> Path:
     return Path(base) / "logeion" / "profiles"
 
 
-def names() -> list[str]:
+def list_profile_names() -> list[str]:
     """The named profiles."""
-    return sorted(path.stem for path in folder().glob("*" + SUFFIX))
+    return sorted(path.stem for path in profiles_directory().glob("*" + SUFFIX))
 
 
-def is_name(source: str) -> bool:
+def is_profile_name(source: str) -> bool:
     """Whether this text names a profile. Any other text is the path of a file."""
     return re.fullmatch(r"[\w-]+", source) is not None
 
 
-def path_of(source: str) -> Path:
+def profile_path(source: str) -> Path:
     """The file of a profile."""
-    return folder() / (source + SUFFIX) if is_name(source) else user_path(source)
+    return profiles_directory() / (source + SUFFIX) if is_profile_name(source) else expand_user_path(source)
 
 
 def read(source: str) -> dict[str, str]:
     """The properties of the profile with this name, or in this file. Raises ProfileError."""
     import javaproperties
 
-    if is_name(source) and source not in names():
-        known = ", ".join(names()) or "none"
+    if is_profile_name(source) and source not in list_profile_names():
+        known = ", ".join(list_profile_names()) or "none"
         raise ProfileError(f"there is no profile {source!r} (known: {known}); `logeion profile set` creates one")
-    path = path_of(source)
+    path = profile_path(source)
     try:
         with path.open("rb") as file:
             content = file.read(FILE_MAX + 1)
         if len(content) > FILE_MAX:
             raise ProfileError(f"{path} has more than {FILE_MAX} bytes: name a file of KEY=VALUE lines")
-        return {key: value.strip() for key, value in javaproperties.loads(_text(content)).items()}
+        return {key: value.strip() for key, value in javaproperties.loads(_decode_text(content)).items()}
     except OSError as cause:
         raise ProfileError(f"cannot read the profile {path}: {cause.strerror}") from None
     except ValueError:
         raise ProfileError(f"{path} is not a properties file: check its encoding, and double each \\") from None
 
 
-def _text(content: bytes) -> str:
+def _decode_text(content: bytes) -> str:
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return content.decode("utf-16")
     try:

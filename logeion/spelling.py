@@ -6,7 +6,7 @@ import os
 import re
 
 
-def expanded(path: str | os.PathLike[str]) -> str:
+def expand_home(path: str | os.PathLike[str]) -> str:
     """The path with ``~`` or ``~user`` replaced. Raises ValueError if that home folder is unknown.
 
     A path that exists as it is written stays: earlier releases kept a node's data in a folder named ``~``.
@@ -20,7 +20,7 @@ def expanded(path: str | os.PathLike[str]) -> str:
     return found
 
 
-def table(text: str) -> dict[str, str]:
+def parse_key_value_pairs(text: str) -> dict[str, str]:
     """The pairs in ``KEY=VALUE,…``. A list may stand in brackets, as for kafka-configs. Raises ValueError.
 
     >>> table("a=1, b=[x,y], c=x,y")

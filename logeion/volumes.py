@@ -13,7 +13,7 @@ LOG_DIR_VARIABLES = ("KAFKA_CFG_LOG_DIRS", "KAFKA_LOG_DIRS", "KAFKA_CFG_LOG_DIR"
 SUBFOLDER = "logeion"
 
 
-def contents(folder: Path) -> list[Path]:
+def list_non_system_entries(folder: Path) -> list[Path]:
     """The folder's entries without those of the volume itself. Raises ``OSError``."""
     return [entry for entry in folder.iterdir() if entry.name not in OF_THE_VOLUME]
 

@@ -67,7 +67,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_report_header() -> str:
-    return f"build: {builds.load().name} in pytest, {builds.available()} in nodes"
+    return f"build: {builds.load().name} in pytest, {builds.choose_build()} in nodes"
 
 
 @pytest.fixture(scope="session", autouse=True)

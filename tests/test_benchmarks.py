@@ -108,4 +108,4 @@ def test_a_benchmark_leaves_nothing_behind_after_sigterm(tmp_path):
             assert benchmark.wait(STOP_S) == sigterm.STATUS
             assert (left(), list(tmp_path.iterdir())) == ([], [])
         finally:
-            signals.send(left(), signal.SIGKILL)
+            signals.send_signal(left(), signal.SIGKILL)

@@ -131,7 +131,7 @@ class TestACompiledWheel:
     def test_is_compiled_again_only_if_something_is_wrong(self, wheel, tmp_path):
         assert compiled(unpacked(wheel, tmp_path)) == "build: compiled\n"
         assert "no C compiler" in compiled(tmp_path, CFLAGS="", CC="no-such-cc")
-        builds.file_of("logeion.actors.hot", tmp_path / "logeion").unlink()
+        builds.extension_path("logeion.actors.hot", tmp_path / "logeion").unlink()
         assert "is missing" in loaded(tmp_path)
         assert "from the cache" in compiled(tmp_path, XDG_CACHE_HOME=str(wheel.parent.parent / "cache"))
         assert loaded(tmp_path) == COMPILED
@@ -203,7 +203,7 @@ class TestTheCommand:
         assert result.exit_code == 1 and "cannot compile: there is no " in result.output
 
     def test_names_a_folder_that_it_cannot_write_before_it_begins(self, monkeypatch):
-        monkeypatch.setattr(compiler, "obstacle", str)
+        monkeypatch.setattr(compiler, "why_cannot_compile", str)
         monkeypatch.setattr(os, "access", lambda path, mode: False)
         assert f"{builds.PACKAGE} cannot be written" in CliRunner().invoke(cli, ["compile"]).output
 
@@ -274,9 +274,9 @@ def test_what_a_host_lacks_is_named_and_it_gets_no_advice_to_compile(monkeypatch
     monkeypatch.setenv("CC", "true")
     monkeypatch.setattr(builds, "NEWEST_PYTHON", sys.version_info[:2])
     monkeypatch.setattr(name, value)
-    assert reason in support.obstacle()
-    assert support.advice("plain (nothing has been compiled)") == ""
-    assert support.advice("none (nothing has been compiled)") == "unset LOGEION_BUILD"
+    assert reason in support.why_cannot_compile()
+    assert support.build_hint("plain (nothing has been compiled)") == ""
+    assert support.build_hint("none (nothing has been compiled)") == "unset LOGEION_BUILD"
 
 
 def test_a_client_decodes_a_large_answer_with_the_installed_build():
@@ -291,7 +291,7 @@ for size in (10, 20_000):
     small, large = python(ROOT, "-c", script).splitlines()
     assert small == "True function function"
     # After an edit of another module, only the decoder is up to date.
-    assert large == "True builtin_function_or_method function" or (builds.flaw() and large == small)
+    assert large == "True builtin_function_or_method function" or (builds.incompatibility_reason() and large == small)
 
 
 def test_developers_have_the_mypyc_that_builds():
@@ -300,21 +300,21 @@ def test_developers_have_the_mypyc_that_builds():
 
 @pytest.mark.second_tier
 def test_the_log_and_the_doctor_name_the_build_that_runs(tmp_path):
-    build = builds.available()
+    build = builds.choose_build()
     with running_broker(tmp_path) as broker:
-        found = {(finding.where, finding.check): finding for finding in doctor.findings(None, broker.bootstrap, 60)}
+        found = {(finding.where, finding.check): finding for finding in doctor.run_checks(None, broker.bootstrap, 60)}
         mapped = Path(f"/proc/{broker.pids('gateway')[0]}/maps").read_text()
     assert found["node 1", "build"].found == str(build) and f"build: {build}" in broker.log.read_text()
     assert ("/_compiled/logeion." in mapped) == (build.name == "compiled")
-    is_advised = build.name == "plain" and builds.wanted() != "plain" and not support.obstacle()
+    is_advised = build.name == "plain" and builds.requested_build() != "plain" and not support.why_cannot_compile()
     assert ("`logeion compile`" in found["node 1", "build"].advice) == is_advised
     assert broker.log.read_text().count("`logeion compile`") == is_advised
 
 
 def test_only_a_build_that_is_plain_unasked_gets_advice(monkeypatch):
-    monkeypatch.setattr(support, "obstacle", str)
-    assert "`logeion compile`" in support.advice("plain (nothing has been compiled)")
-    assert support.advice("compiled") == support.advice(str(builds.available("plain"))) == ""
+    monkeypatch.setattr(support, "why_cannot_compile", str)
+    assert "`logeion compile`" in support.build_hint("plain (nothing has been compiled)")
+    assert support.build_hint("compiled") == support.build_hint(str(builds.choose_build("plain"))) == ""
 
 
 def test_an_unknown_build_is_refused(tmp_path, monkeypatch):

@@ -108,7 +108,7 @@ def test_no_variable_is_named_one() -> None:
 def test_compiled_code_catches_no_type_error() -> None:
     """A failed type check raises one. The wire codec guards its generated encoders, and names the error."""
     catching = set()
-    for module in builds.modules():
+    for module in builds.compiled_module_names():
         found = nodes(Path(module.replace(".", "/") + ".py"))
         raised = {node.func for node in found if isinstance(node, ast.Call)}
         if any(isinstance(node, ast.Name) and node.id == "TypeError" and node not in raised for node in found):

@@ -10,14 +10,14 @@ from itertools import count
 from pathlib import Path
 from typing import get_args
 
-from logeion.log.disk.store import is_full
+from logeion.log.disk.store import is_disk_full
 from logeion.wire.errors import KafkaStorageError, NotControllerError, StorageError
 
 from .. import messages as m
 from ..component import handles
 from ..lanes.alarm import Alarm
 from ..lanes.errors import LaneBusy, NotReached
-from ..lanes.lane import Lane, LaneError, RefusedError, refuse
+from ..lanes.lane import Lane, LaneError, RefusedError, refuse_unknown_message
 from ..lanes.stream import PEER_CLOSED, Frame
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
 from ..metadata.image import MetadataImage
@@ -72,7 +72,7 @@ class ControllerShell(Shell):
         # The voters as this node last read them in the metadata log.
         if config.cluster.voters:
             # A file that cannot be read ends the start, not the first lane to another host.
-            self.system.secret()
+            self.system.cluster_secret()
         files = self.system.files
         self._known: voters.Addresses = voters.load(Path(spec.data_dir), files) if config.cluster.voters else {}
         stored = identity.read(Path(spec.data_dir), spec.node, files) if config.cluster.voters else None
@@ -91,10 +91,12 @@ class ControllerShell(Shell):
         self._turning = self._due = self._decided = self._wait_logged = False
         self._leader = -1
         self._missing_from = self.loop.time() + STARTING_S
-        self._alarm = Alarm(self.loop, self._turn)
+        self._alarm = Alarm(self.loop, self._process_events)
         self.member: Member = self._new_member()
         self.subscribers: Subscribers = Subscribers(
-            lambda: self.member.image.records(), lambda: self.member.applied, lambda: self.member.decides
+            lambda: self.member.image.snapshot_records(),
+            lambda: self.member.applied,
+            lambda: self.member.is_active_controller,
         )
         # Lanes on which other nodes' Controllers send messages as voters. One that only subscribes takes no such
         # messages.
@@ -103,17 +105,22 @@ class ControllerShell(Shell):
         self._accepted: dict[Lane, int] = {}
         dial = partial(self.system.dial_host, target="controller")
         self.peers: PeerLanes = PeerLanes(
-            self.loop, dial, self._addresses, self._callers.get, self._on_told, self._broken
+            self.loop,
+            dial,
+            self._node_addresses,
+            self._callers.get,
+            self._on_dialled_lane_message,
+            self._on_peer_lane_closed,
         )
         self.probe: Probe = Probe(
             self.loop,
-            partial(self.system.has_ended, target="controller"),
-            self._addresses,
-            led_by=lambda node: self.member.led_by(node),
+            partial(self.system.has_remote_process_ended, target="controller"),
+            self._node_addresses,
+            led_by=lambda node: self.member.term_under_leader(node),
             has_lane=lambda node: self.peers.get(node) is not None or node in self._accepted.values(),
-            on_ended=lambda node, term: self._post(Restarted(term=term, voter=node)),
-            on_killed=self._on_killed,
-            on_gone=lambda node: self._post(HostSeen(node, running=False)),
+            on_ended=lambda node, term: self._post_event(Restarted(term=term, voter=node)),
+            on_killed=self._on_peer_killed,
+            on_gone=lambda node: self._post_event(HostSeen(node, running=False)),
         )
         self._rounds = count()
         self.observer: Observer = Observer(
@@ -122,15 +129,15 @@ class ControllerShell(Shell):
             self._voter_addresses,
             lambda: self.member.image,
             lambda: self.member.applied,
-            lambda committed: self._post(Learned(committed)),
-            lambda: (self._belonging.known(self.member), self._belonging.stamp),
+            lambda committed: self._post_event(Learned(committed)),
+            lambda: (self._belonging.known_cluster_id(self.member), self._belonging.stamp),
             silent_s=2 * config.controller.election_ms / 1000,
         )
         storage = self._new_storage()
-        if self._founders() or storage.exists:
-            await self._join(storage)
+        if self._founding_voters() or storage.exists:
+            await self._join_quorum(storage)
         # A voter that is alone elects itself here, so it knows what is committed before the first request comes.
-        self._turn()
+        self._process_events()
         log.info(
             "controller serves cluster=%s offset=%d topics=%d voters=%s",
             self.member.image.cluster_id,
@@ -144,12 +151,12 @@ class ControllerShell(Shell):
         """Hand over the leadership, stop serving, and close the log cleanly."""
         if self._history is not None:
             await self._history.close()
-        self._post(Resign())
+        self._post_event(Resign())
         self.stopping = True
         if self.listener is not None:
             self.listener.close()
         self._alarm.cancel()
-        self.observer.want(False)
+        self.observer.set_following(False)
         self.probe.cancel_tasks()
         self.peers.close()
         if self.storage is not None:
@@ -161,7 +168,7 @@ class ControllerShell(Shell):
         config = self.config
         around = Surroundings(
             machine=self.new_machine,
-            reachable=lambda node: bool(self._addresses(node)),
+            reachable=lambda node: bool(self._node_addresses(node)),
             cluster_id=lambda: config.cluster.id or self._new_id()[:22],
             pack=lambda records: pack_records(records, self.system.now_ms()),
             pack_image=lambda records: pack_snapshot(records, self.system.now_ms()),
@@ -181,7 +188,7 @@ class ControllerShell(Shell):
             groups=group_ranges(config.groups),
         )
         settings = machine.Settings(
-            session_s=config.rhythm()[1],
+            session_s=config.heartbeat_and_session_s()[1],
             rebalance_s=config.controller.rebalance_ms / 1000,
             dns_cache_s=config.controller.dns_cache_ms / 1000,
         )
@@ -206,23 +213,23 @@ class ControllerShell(Shell):
     def _new_id(self) -> str:
         return self.system.new_id().replace("-", "")
 
-    def _addresses(self, node: int) -> list[tuple[str, int]]:
+    def _node_addresses(self, node: int) -> list[tuple[str, int]]:
         """Possible addresses of this node's cluster port: from ``cluster.voters``, the saved voters and its
         registration."""
         found = [known[node] for known in (self.voters, self._known) if node in known and known[node][1]]
-        registered = self.member.where(node)
+        registered = self.member.cluster_address(node)
         if registered is not None:
             found.append(registered)
         return list(dict.fromkeys(found))
 
     def _voter_addresses(self) -> list[tuple[str, int]]:
         """The addresses at which a node without a vote may follow the metadata log, in the order to try them."""
-        nodes = voters.to_follow(
+        nodes = voters.nodes_to_follow(
             self.spec.node, self._known, self.voters, self.member.image.brokers, next(self._rounds)
         )
-        return [address for node in nodes for address in self._addresses(node)]
+        return [address for node in nodes for address in self._node_addresses(node)]
 
-    def _keep_voters(self) -> None:
+    def _save_voters(self) -> None:
         """Save the voters that the metadata log names: by the next start, all of ``cluster.voters`` may be replaced."""
         found = self.member.image.voters
         if found and found != self._known:
@@ -232,7 +239,7 @@ class ControllerShell(Shell):
 
     # The disk --------------------------------------------------------------------------------------------------------
 
-    def _founders(self) -> tuple[int, ...]:
+    def _founding_voters(self) -> tuple[int, ...]:
         """The voters with which an empty metadata log begins here; none if this node waits to be made a voter.
 
         After a recovery, most nodes of ``cluster.voters`` have empty disks. They must not found a second cluster.
@@ -240,7 +247,7 @@ class ControllerShell(Shell):
         founds = self.spec.node in self.voters and not self.config.cluster.generation
         return tuple(sorted(self.voters)) if founds else ()
 
-    async def _join(self, storage: VoterStorage) -> None:
+    async def _join_quorum(self, storage: VoterStorage) -> None:
         """Open the disk and join the quorum.
 
         While the disk is full this waits for room: a process that ends again and again would take down the whole tree.
@@ -248,10 +255,10 @@ class ControllerShell(Shell):
         node = self.spec.node
         while True:
             try:
-                stored = self._belonging.checked(storage.open(node, self._founders()))
+                stored = self._belonging.reconcile_stored_state(storage.open(node, self._founding_voters()))
                 break
             except StorageError as error:
-                if not is_full(error):
+                if not is_disk_full(error):
                     raise
                 log.error("the controller waits for disk space: %s", error)
                 storage.close(clean=False)
@@ -259,8 +266,8 @@ class ControllerShell(Shell):
             storage = self._new_storage()
         self.storage = storage
         seed = self.system.chance.getrandbits(64)
-        for commit in self.member.join(stored, self.raft_settings(), seed, self.loop.time()):
-            self.publish(commit)
+        for commit in self.member.join_quorum(stored, self.raft_settings(), seed, self.loop.time()):
+            self.publish_commit(commit)
         raft = self.member.raft
         if raft is not None and set(raft.log.voters) != set(self.voters):
             log.warning(
@@ -269,7 +276,7 @@ class ControllerShell(Shell):
                 list(self.voters),
             )
 
-    def _full(self, error: StorageError) -> None:
+    def _on_disk_full(self, error: StorageError) -> None:
         """Drop the failed step and refuse the waiting requests.
 
         The process goes on from what the disk holds, once there is room. Meanwhile it follows another voter like an
@@ -281,66 +288,68 @@ class ControllerShell(Shell):
         self.storage = None
         refusal = m.Refused(code=KafkaStorageError.code, reason=str(error))
         # The new member knows nothing, so it needs a subscription from the start.
-        self.observer.want(False)
+        self.observer.set_following(False)
         self.member = self._new_member(refusal)
         self._events.clear()
         # Requests that the member has not seen yet are answered with the others below.
         self._asks.clear()
         for ticket in list(self._tickets):
-            self._answer(ticket, refusal)
-        self.spawn(self._rejoin())
+            self._send_reply(ticket, refusal)
+        self.spawn(self._rejoin_quorum())
 
-    async def _rejoin(self) -> None:
+    async def _rejoin_quorum(self) -> None:
         await asyncio.sleep(FULL_AGAIN_S)
-        await self._join(self._new_storage())
-        self._turn()
+        await self._join_quorum(self._new_storage())
+        self._process_events()
 
     # Steps -----------------------------------------------------------------------------------------------------------
 
-    def _post(self, event: Event) -> None:
+    def _post_event(self, event: Event) -> None:
         """Pass this event to the member, now or after the step under way."""
         self._events.append(event)
         if not self._turning:
-            self._turn()
+            self._process_events()
 
-    def _turn(self) -> None:
+    def _process_events(self) -> None:
         self._turning, self._due = True, False
         try:
             for _ in range(STEPS):
-                event = self._next()
+                event = self._next_event()
                 if event is None:
                     break
-                self._carry_out(self.member.step(event, self.loop.time()))
+                self._apply_effects(self.member.step(event, self.loop.time()))
         finally:
             self._turning = False
-        self.observer.want(self.member.follows and (self.member.closed is None or bool(self.config.cluster.voters)))
-        self._look_around()
-        self._log_wait()
-        self._arm()
+        self.observer.set_following(
+            self.member.should_observe and (self.member.closed is None or bool(self.config.cluster.voters))
+        )
+        self._probe_nodes_if_new_leader()
+        self._log_if_awaiting_log()
+        self._schedule_next_step()
 
-    def _log_wait(self) -> None:
+    def _log_if_awaiting_log(self) -> None:
         """Say once why an empty voter stays without a leader."""
         raft = self.member.raft
-        if raft is not None and raft.awaits_log and self.member.follows and not self._wait_logged:
+        if raft is not None and raft.awaits_log and self.member.should_observe and not self._wait_logged:
             self._wait_logged = True
             log.warning(
                 "this voter's metadata log is empty, but the cluster exists: it waits for a leader to copy the log "
                 "from. If most voters have lost their disks, see docs/operate/backup.md, 'Recover from quorum loss'"
             )
 
-    def _look_around(self) -> None:
+    def _probe_nodes_if_new_leader(self) -> None:
         """When this controller begins to lead, probe all nodes that should run.
 
         It may never have had a lane to a node that has died meanwhile, so no closed lane has reported that node. While
         a whole cluster starts, no node counts as missing yet.
         """
-        if self.member.decides and not self._decided and self.loop.time() >= self._missing_from:
+        if self.member.is_active_controller and not self._decided and self.loop.time() >= self._missing_from:
             image = self.member.image
             for node in image.brokers.keys() - image.fenced - {self.spec.node}:
-                self.probe.broken(node)
-        self._decided = self.member.decides
+                self.probe.on_lane_broken(node)
+        self._decided = self.member.is_active_controller
 
-    def _next(self) -> Event | None:
+    def _next_event(self) -> Event | None:
         """The next event. Messages come before timeouts: after a pause many timeouts are due, and some are settled by
         messages that have already arrived."""
         if self._events:
@@ -350,132 +359,132 @@ class ControllerShell(Shell):
             return Asks(asks)
         return Elapsed() if self.member.deadline <= self.loop.time() else None
 
-    def _arm(self) -> None:
+    def _schedule_next_step(self) -> None:
         self._alarm.cancel()
         deadline = self.member.deadline
         if self._events or self._asks or deadline <= self.loop.time():
-            self._turn_soon()
+            self._process_events_soon()
         else:
             self._alarm.set(deadline)
 
-    def _turn_soon(self) -> None:
+    def _process_events_soon(self) -> None:
         """Take a turn once everything that has arrived is read: requests that wait together share one sync."""
         if not self._due:
             self._due = True
-            self.loop.call_soon(self._turn)
+            self.loop.call_soon(self._process_events)
 
-    def _carry_out(self, acts: Acts) -> None:
+    def _apply_effects(self, acts: Acts) -> None:
         for send in acts.raft.before:
-            self.peers.tell(send.to, self._belonging.stamped(self.member, send.message))
+            self.peers.tell(send.to, self._belonging.stamp_message(self.member, send.message))
         if acts.raft.writes:
             assert self.storage is not None
             try:
-                self.storage.carry_out(acts.raft.writes)
+                self.storage.apply_writes(acts.raft.writes)
             except StorageError as error:
-                if not is_full(error) or self.storage.log.failed is not None:
+                if not is_disk_full(error) or self.storage.log.fatal_error is not None:
                     raise
-                self._full(error)
+                self._on_disk_full(error)
                 return
-        if acts.publish and self._history is not None and self._belonging.note(self.member):
+        if acts.publish and self._history is not None and self._belonging.update_seen_history(self.member):
             self._history.save(self._belonging.seen)
         for send in acts.raft.after:
-            self.peers.tell(send.to, self._belonging.stamped(self.member, send.message))
-        self._tell_leader()
+            self.peers.tell(send.to, self._belonging.stamp_message(self.member, send.message))
+        self._announce_leader()
         for commit in acts.publish:
-            self.publish(commit)
+            self.publish_commit(commit)
         if acts.publish:
-            self._keep_voters()
+            self._save_voters()
         for answer in acts.answers:
-            self._answer(answer.ticket, answer.message)
+            self._send_reply(answer.ticket, answer.message)
         for relay in acts.relays:
-            self._relay(relay)
+            self._relay_request(relay)
         self._take_snapshot()
 
-    def publish(self, commit: Commit) -> None:
+    def publish_commit(self, commit: Commit) -> None:
         """Tell the subscribers what is committed."""
-        self.subscribers.committed(commit)
+        self.subscribers.publish_commit(commit)
 
-    def _tell_leader(self) -> None:
+    def _announce_leader(self) -> None:
         leader, raft = self.member.leader, self.member.raft
         if leader != self._leader:
             self._leader = leader
             who = "nobody" if leader < 0 else f"node {leader}"
             log.info("%s leads the metadata quorum term=%s", who, "?" if raft is None else raft.term)
-        self.subscribers.leads(leader)
+        self.subscribers.announce_leader(leader)
 
     def _take_snapshot(self) -> None:
-        snapshot = self.member.snapshot()
+        snapshot = self.member.make_snapshot_if_due()
         if snapshot is None:
             return
         assert self.storage is not None
         try:
             self.storage.store_snapshot(snapshot)
         except StorageError as error:
-            if not is_full(error):
+            if not is_disk_full(error):
                 raise
             log.warning("no snapshot of the metadata log: %s", error)
         else:
             self._events.appendleft(Compacted(snapshot))
 
-    def _answer(self, ticket: int, message: m.Message) -> None:
+    def _send_reply(self, ticket: int, message: m.Message) -> None:
         lane, request = self._tickets.pop(ticket)
         if lane is not None:
             lane.reply(request, message)
 
-    def _relay(self, relay: Relay) -> None:
+    def _relay_request(self, relay: Relay) -> None:
         ticket = relay.ticket
 
         def on_reply(reply: m.AnyMessage | LaneError) -> None:
             if isinstance(reply, NotReached | LaneBusy):
-                self._post(NotRelayed(ticket))
+                self._post_event(NotRelayed(ticket))
             elif isinstance(reply, RefusedError):
                 if reply.code == NotControllerError.code:
-                    self._post(NotRelayed(ticket))
+                    self._post_event(NotRelayed(ticket))
                 else:
-                    self._post(Relayed(ticket, m.Refused(code=reply.code, reason=reply.reason)))
+                    self._post_event(Relayed(ticket, m.Refused(code=reply.code, reason=reply.reason)))
             else:
-                self._post(Relayed(ticket, None if isinstance(reply, LaneError) else reply))
+                self._post_event(Relayed(ticket, None if isinstance(reply, LaneError) else reply))
 
         self.peers.call(relay.to, relay.question, on_reply, RELAYED_S)
 
     # Lanes -----------------------------------------------------------------------------------------------------------
 
-    def accept(self, lane: Lane) -> None:
-        super().accept(lane)
+    def accept_lane(self, lane: Lane) -> None:
+        super().accept_lane(lane)
         if lane.peer is not None and lane.peer.kind == "controller":
             self._accepted[lane] = lane.peer.node
-            self._post(HostSeen(lane.peer.node, running=True))
+            self._post_event(HostSeen(lane.peer.node, running=True))
 
     def on_lane_closed(self, lane: Lane, reason: str) -> None:
-        self.subscribers.gone(lane)
+        self.subscribers.unsubscribe(lane)
         self._accepted.pop(lane, None)
         if lane.peer is not None and lane.peer.kind == "controller":
             node = lane.peer.node
             # A voter that has dialled a stale address hangs up at once. Its real lane shows whether it still runs.
             if node != self.spec.node and self._callers.get(node, lane) is lane:
                 self._callers.pop(node, None)
-                self._broken(node, reason)
+                self._on_peer_lane_closed(node, reason)
 
-    def _broken(self, node: int, reason: str) -> None:
+    def _on_peer_lane_closed(self, node: int, reason: str) -> None:
         """A lane to or from this node's Controller has closed."""
         if self.stopping:
             return
         self.subscribers.report_lost_lane()
-        self._post(LeaderGone(node))
-        self.probe.broken(node, by_peer=reason == PEER_CLOSED)
+        self._post_event(LeaderGone(node))
+        self.probe.on_lane_broken(node, by_peer=reason == PEER_CLOSED)
 
-    def _on_killed(self, node: int) -> None:
+    def _on_peer_killed(self, node: int) -> None:
         log.info("node %d has closed its lanes, and its cluster port refuses connections", node)
-        self._post(LeaderGone(node, killed=True))
-        self._post(HostSeen(node, running=False))
+        self._post_event(LeaderGone(node, killed=True))
+        self._post_event(HostSeen(node, running=False))
 
     @handles(*get_args(Told))
-    def on_voter(self, lane: Lane, request: int, message: Told) -> None:
+    def on_raft_message(self, lane: Lane, request: int, message: Told) -> None:
         assert lane.peer is not None
         self._callers[lane.peer.node] = lane
-        refusal = self._belonging.refuse_founder(self.member, message)
+        refusal = self._belonging.refuse_empty_candidate(self.member, message)
         if refusal is None:
-            self._hear(message)
+            self._receive_raft_message(message)
         elif not lane.congested:
             # On the caller's lane: a replaced host has a new address, which DNS may not give to this node yet.
             lane.tell(refusal)
@@ -484,25 +493,29 @@ class ControllerShell(Shell):
     def on_subscribe(self, lane: Lane, request: int, message: m.Subscribe) -> None:
         assert lane.peer is not None
         self._is_forked(lane.peer.node, message)
-        if lane.peer.kind == "controller" and (refusal := self._belonging.refusal(self.member, message)):
+        if lane.peer.kind == "controller" and (
+            refusal := self._belonging.subscribe_refusal_reason(self.member, message)
+        ):
             lane.reply(request, m.Refused(code=NotControllerError.code, reason=refusal))
         elif not self.subscribers.subscribe(lane, request, message.from_offset, message.packed):
-            self.after(BEHIND_S, self.subscribers.explain, lane)
+            self.call_later(BEHIND_S, self.subscribers.log_wait_reason, lane)
 
     @handles(*get_args(Question))
-    def on_question(self, lane: Lane, request: int, message: Question) -> None:
+    def on_request(self, lane: Lane, request: int, message: Question) -> None:
         assert lane.peer is not None
-        self._ask(message, lane, request, relayed=lane.peer.kind == "controller")
+        self._queue_request(message, lane, request, relayed=lane.peer.kind == "controller")
 
     @handles(m.Ping)
     def on_ping(self, lane: Lane, request: int, message: m.Ping) -> m.Pong:
         return m.Pong()
 
-    def _ask(self, question: Question, lane: Lane | None = None, request: int = 0, *, relayed: bool = False) -> None:
+    def _queue_request(
+        self, question: Question, lane: Lane | None = None, request: int = 0, *, relayed: bool = False
+    ) -> None:
         self._ticket += 1
         self._tickets[self._ticket] = (lane, request)
         self._asks.append(Ask(self._ticket, question, relayed=relayed))
-        self._turn_soon()
+        self._process_events_soon()
 
     def _is_forked(self, node: int, message: m.Message) -> bool:
         """Whether this node's metadata contradicts ours. The side that has a quorum puts the other side out."""
@@ -516,31 +529,31 @@ class ControllerShell(Shell):
             )  # fmt: skip
             # A follower may be the odd one itself: a leader's fork shows only with that leader's first commit.
             if self.member.leader == self.spec.node:
-                self._ask(m.UnregisterNode(node=node, forked=True))
+                self._queue_request(m.UnregisterNode(node=node, forked=True))
         return True
 
-    def _on_told(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+    def _on_dialled_lane_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         """Take a message on a lane that this node has dialled: a voter that cannot dial this node sends it there."""
         if isinstance(message, Told):
-            self._hear(message)
+            self._receive_raft_message(message)
         else:
-            refuse(lane, request, message)
+            refuse_unknown_message(lane, request, message)
 
-    def _hear(self, message: Told) -> None:
+    def _receive_raft_message(self, message: Told) -> None:
         """Take a message of the quorum. A node without a metadata log takes only those that make it a voter."""
-        if self._belonging.is_foreign(self.member, message) or self._is_forked(message.voter, message):
+        if self._belonging.is_from_other_cluster(self.member, message) or self._is_forked(message.voter, message):
             return
-        if self._belonging.cuts_committed(self.member, message):
+        if self._belonging.would_truncate_committed(self.member, message):
             return
         if self.member.raft is not None:
-            self._post(message)
+            self._post_event(message)
         elif (
             self.storage is None and self.member.closed is None and isinstance(message, AppendEntries | InstallSnapshot)
         ):
             # Set here and not in the task: a second message that was read with this one would open the disk again.
             self.member.closed = m.Refused(code=NotControllerError.code, reason="this node becomes a voter just now")
-            self.spawn(self._begin_to_vote(message))
+            self.spawn(self._become_voter(message))
 
-    async def _begin_to_vote(self, message: Told) -> None:
-        await self._join(self._new_storage())
-        self._post(message)
+    async def _become_voter(self, message: Told) -> None:
+        await self._join_quorum(self._new_storage())
+        self._post_event(message)

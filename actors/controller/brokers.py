@@ -21,7 +21,7 @@ from . import elections
 Found = Literal["whole", "unsynced", "empty"]
 
 
-def found_by(known: BrokerRegistered | None, request: RegisterNode) -> Found:
+def surviving_log_state(known: BrokerRegistered | None, request: RegisterNode) -> Found:
     """How much of the known incarnation's logs the registering incarnation still has.
 
     When only a process dies, the host keeps its writes. When a host goes down without a clean end, writes that were not
@@ -37,7 +37,9 @@ def found_by(known: BrokerRegistered | None, request: RegisterNode) -> Found:
     return "unsynced" if (rebooted or remounted) and not request.clean else "whole"
 
 
-def left(image: MetadataImage, nodes: Collection[int], found: Found | None = None) -> list[PartitionChanged]:
+def remove_from_partitions(
+    image: MetadataImage, nodes: Collection[int], found: Found | None = None
+) -> list[PartitionChanged]:
     """Take these nodes out of all ISRs and leaderships. With ``found``, the nodes have started again."""
     rules = elections.rules_by_topic(image)
     changed: dict[tuple[str, int], PartitionChanged | None] = {}
@@ -50,7 +52,7 @@ def left(image: MetadataImage, nodes: Collection[int], found: Found | None = Non
                 continue
             lost = found == "empty" or (found == "unsynced" and not synced(state.topic_id))
             if lost or node in state.isr or node == state.leader or (found and state.elr):
-                changed[key] = elections.change(
+                changed[key] = elections.change_partition(
                     image,
                     state,
                     rules(state.topic_id),
@@ -63,13 +65,13 @@ def left(image: MetadataImage, nodes: Collection[int], found: Found | None = Non
     return [after for after in changed.values() if after is not None]
 
 
-def fenced(image: MetadataImage, nodes: Collection[int]) -> list[MetadataRecord]:
+def fence_nodes(image: MetadataImage, nodes: Collection[int]) -> list[MetadataRecord]:
     """Fence these nodes, which have sent no heartbeat for too long."""
-    records: list[MetadataRecord] = [*left(image, nodes)]
-    return records + [status(image, node, fenced=True) for node in nodes]
+    records: list[MetadataRecord] = [*remove_from_partitions(image, nodes)]
+    return records + [status_record(image, node, fenced=True) for node in nodes]
 
 
-def status(
+def status_record(
     image: MetadataImage, node: int, *, fenced: bool | None = None, shutting_down: bool | None = None
 ) -> BrokerChanged:
     """The node's status with ``fenced`` or ``shutting_down`` changed."""
@@ -81,7 +83,7 @@ def status(
     )
 
 
-def unregistered(image: MetadataImage, node: int) -> list[MetadataRecord]:
+def unregister_node(image: MetadataImage, node: int) -> list[MetadataRecord]:
     """Remove this node's registration. The node stays a replica of its partitions.
 
     Raises ``BrokerIdNotRegisteredError``.
@@ -90,21 +92,23 @@ def unregistered(image: MetadataImage, node: int) -> list[MetadataRecord]:
     if known is None:
         raise BrokerIdNotRegisteredError(f"node {node} is not registered")
     gone = BrokerChanged(node=node, broker_epoch=known.broker_epoch, fenced=True, unregistered=True)
-    return [*left(image, [node]), gone]
+    return [*remove_from_partitions(image, [node]), gone]
 
 
-def returned(image: MetadataImage, node: int) -> list[PartitionChanged]:
+def elect_for_returned_node(image: MetadataImage, node: int) -> list[PartitionChanged]:
     """Elect leaders for this node's partitions that have none. The image already says that the node may lead again."""
     rules = elections.rules_by_topic(image)
     changes = (
-        elections.change(image, state, rules(state.topic_id))
+        elections.change_partition(image, state, rules(state.topic_id))
         for state in image.partitions_of(node)
         if state.leader == elections.NOBODY
     )
     return [after for after in changes if after is not None]
 
 
-def handed_over(image: MetadataImage, nodes: Collection[int], avoided: Sequence[int]) -> list[PartitionChanged]:
+def hand_over_partitions(
+    image: MetadataImage, nodes: Collection[int], avoided: Sequence[int]
+) -> list[PartitionChanged]:
     """Replace these nodes as leaders and ISR members wherever another replica can lead.
 
     The image already says that the nodes are shutting down. Where several of them are a whole ISR, it becomes the ELR.
@@ -120,7 +124,7 @@ def handed_over(image: MetadataImage, nodes: Collection[int], avoided: Sequence[
     for state in states.values():
         whole = len(state.isr) > 1 and all(member in nodes for member in state.isr)
         changes.append(
-            elections.change(image, state, rules(state.topic_id), isr=[] if whole else None, avoided=avoided)
+            elections.change_partition(image, state, rules(state.topic_id), isr=[] if whole else None, avoided=avoided)
         )
     return [after for after in changes if after is not None]
 
@@ -130,12 +134,12 @@ def may_stop(image: MetadataImage, node: int) -> bool:
     if node in image.fenced:
         return True
     return node in image.shutting_down and not any(
-        state.leader == node and any(image.eligible(member) for member in state.isr)
+        state.leader == node and any(image.is_eligible(member) for member in state.isr)
         for state in image.partitions_of(node)
     )
 
 
-def down(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
+def remove_offline_replicas(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
     """Take replicas that do not run out of their ISRs, while their node itself is alive.
 
     A replica that only waits for its next start stays if no other in-sync replica can lead: the partition would only
@@ -151,19 +155,19 @@ def down(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
         key = (replica.topic_id, replica.partition)
         if state is None or node not in state.replicas or key in changed:
             continue
-        rules = elections.rules_of(image, replica.topic_id)
+        rules = elections.election_rules(image, replica.topic_id)
         others = [member for member in state.isr if member != node]
         last = node in (state.isr or state.elr) and not others
-        last = last and not any(image.eligible(member) for member in state.elr if member != node)
+        last = last and not any(image.is_eligible(member) for member in state.elr if member != node)
         if replica.lost or (replica.damaged and not last):
-            after = elections.change(image, state, rules, isr=others, barred=[node], lost=[node])
-            changed[key] = after or elections.bumped(state)
-        elif replica.leader_epoch >= state.leader_epoch and node in state.isr and any(map(image.eligible, others)):
-            changed[key] = elections.change(image, state, rules, isr=others, barred=[node])
+            after = elections.change_partition(image, state, rules, isr=others, barred=[node], lost=[node])
+            changed[key] = after or elections.bump_partition_epoch(state)
+        elif replica.leader_epoch >= state.leader_epoch and node in state.isr and any(map(image.is_eligible, others)):
+            changed[key] = elections.change_partition(image, state, rules, isr=others, barred=[node])
     return [after for after in changed.values() if after is not None]
 
 
-def reported(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
+def apply_log_reports(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
     """Note how far these logs reach, and elect where that decides. A log does not change while no replica leads."""
     rules = elections.rules_by_topic(image)
     changes = []
@@ -171,6 +175,6 @@ def reported(image: MetadataImage, request: ReplicasDown) -> list[PartitionChang
         state = image.partition(report.topic_id, report.partition)
         if state is None or (report.leader_epoch, report.broker_epoch) != (state.leader_epoch, request.broker_epoch):
             continue
-        if state.compares and not state.has_reported(request.node):
-            changes.append(elections.change(image, state, rules(state.topic_id), reported=[report.log]))
+        if state.needs_log_comparison and not state.has_reported_log_end(request.node):
+            changes.append(elections.change_partition(image, state, rules(state.topic_id), reported=[report.log]))
     return [after for after in changes if after is not None]

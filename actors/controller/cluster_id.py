@@ -42,10 +42,10 @@ class ClusterIdCheck:
         self.seen: Seen = seen
         self.stamp: bytes = msgspec.msgpack.encode(seen.history)
 
-    def note(self, member: Member) -> bool:
+    def update_seen_history(self, member: Member) -> bool:
         """More is committed. Returns whether ``seen`` has changed: after a start the member knows less at first."""
-        self.known(member)
-        now, entry, raft = history.of(member.image, member.applied), self.seen.entry, member.raft
+        self.known_cluster_id(member)
+        now, entry, raft = history.from_image(member.image, member.applied), self.seen.entry, member.raft
         if now.end <= self.seen.history.end and not now.contradicts(self.seen.history):
             return False
         if raft is not None:
@@ -53,7 +53,7 @@ class ClusterIdCheck:
         self.seen, self.stamp = Seen(now, entry), msgspec.msgpack.encode(now)
         return True
 
-    def checked(self, stored: Stored) -> Stored:
+    def reconcile_stored_state(self, stored: Stored) -> Stored:
         """A voter whose log has lost committed entries is blank (Q6). One that knows its cluster founds no other."""
         end = max(stored.snapshot.end, stored.entries[-1].end if stored.entries else 0)
         return replace(stored, blank=stored.blank or end < self.seen.entry[0], founded=bool(self._known))
@@ -66,7 +66,7 @@ class ClusterIdCheck:
             return False  # the history of another cluster says nothing about ours
         return history.decode(message.history).contradicts(self.seen.history)
 
-    def cuts_committed(self, member: Member, message: Message) -> bool:
+    def would_truncate_committed(self, member: Member, message: Message) -> bool:
         """Whether a leader would replace entries that were committed here. Its fork shows with its first commit."""
         raft, (end, term) = member.raft, self.seen.entry
         if raft is None or not isinstance(message, AppendEntries) or message.term < raft.term:
@@ -76,20 +76,20 @@ class ClusterIdCheck:
         own = raft.log
         return any(own.start <= new.offset < end and own.term_at(new.end) != new.term for new in message.entries)
 
-    def known(self, member: Member) -> str:
+    def known_cluster_id(self, member: Member) -> str:
         """The id of this node's cluster; empty until this node has seen it committed."""
         self._known = self._known or member.image.cluster_id
         return self._known
 
-    def stamped(self, member: Member, message: Message) -> Message:
+    def stamp_message(self, member: Member, message: Message) -> Message:
         """The message, with the id in this voter's log if the message can change another voter."""
         if not isinstance(message, _STAMPED):
             return message
-        return replace(message, cluster=_in_log(member), history=self.stamp)
+        return replace(message, cluster=_cluster_id_in_log(member), history=self.stamp)
 
-    def is_foreign(self, member: Member, message: Message) -> bool:
+    def is_from_other_cluster(self, member: Member, message: Message) -> bool:
         """Whether the sender's log lacks our committed id. Such a voter can never rightly lead our cluster."""
-        known = self.known(member)
+        known = self.known_cluster_id(member)
         if not known or not isinstance(message, _STAMPED) or message.cluster in (None, known):
             return False
         if message.cluster and not self._logged:
@@ -100,17 +100,17 @@ class ClusterIdCheck:
             )  # fmt: skip
         return True
 
-    def refuse_founder(self, member: Member, message: Message) -> VoteAnswered | None:
+    def refuse_empty_candidate(self, member: Member, message: Message) -> VoteAnswered | None:
         """The answer to a candidate with an empty log, if this node knows that the cluster exists."""
-        if not isinstance(message, AskVote) or message.end or not self.known(member):
+        if not isinstance(message, AskVote) or message.end or not self.known_cluster_id(member):
             return None
         return VoteAnswered(term=0, voter=member.me, pre=message.pre, asked=message.term, founded=True)
 
-    def refusal(self, member: Member, message: Subscribe) -> str:
+    def subscribe_refusal_reason(self, member: Member, message: Subscribe) -> str:
         """Why another node's Controller may not follow the log here; empty if it may."""
-        if not member.votes:
+        if not member.is_voter:
             return f"node {member.me} has no vote itself"
-        if message.cluster and message.cluster != _in_log(member):
+        if message.cluster and message.cluster != _cluster_id_in_log(member):
             return f"node {member.me} does not have the metadata log of the cluster {message.cluster}"
         if self.is_forked(message):
             return f"node {member.me} has committed other metadata: a voter's disk was rolled back"
@@ -119,7 +119,7 @@ class ClusterIdCheck:
         return ""
 
 
-def _in_log(member: Member) -> str:
+def _cluster_id_in_log(member: Member) -> str:
     """The cluster id in the log, committed or not; empty if the log has none yet."""
     if member.image.cluster_id or member.raft is None:
         return member.image.cluster_id

@@ -14,7 +14,7 @@ from ..metadata.image import LogEnd
 Rank = tuple[bool, int, int, int]
 
 
-def ranks(ends: Sequence[LogEnd], epoch_gap: tuple[int, int] | None) -> dict[int, Rank]:
+def rank_by_log_end(ends: Sequence[LogEnd], epoch_gap: tuple[int, int] | None) -> dict[int, Rank]:
     """A rank for each node: the newer last epoch wins, then the later end.
 
     A log that ends in the ``epoch_gap`` is outdated, however new its epoch is. Deleted records do not count: a log
@@ -28,13 +28,13 @@ def ranks(ends: Sequence[LogEnd], epoch_gap: tuple[int, int] | None) -> dict[int
     }
 
 
-def best_first(nodes: Sequence[int], ranked: dict[int, Rank]) -> list[int]:
+def sort_by_rank(nodes: Sequence[int], ranked: dict[int, Rank]) -> list[int]:
     """These nodes by their ranks. Nodes without a rank come last, and equal nodes keep their order."""
     return sorted(nodes, key=lambda node: ranked.get(node, ()), reverse=True)
 
 
-def proven(elr: Sequence[int], restarted: Collection[int], ranked: dict[int, Rank]) -> list[int]:
+def provably_complete_replicas(elr: Sequence[int], restarted: Collection[int], ranked: dict[int, Rank]) -> list[int]:
     """The members that kept running, and then those whose logs reach as far as another member's log."""
-    reported = [node for node in best_first(elr, ranked) if node in ranked]
+    reported = [node for node in sort_by_rank(elr, ranked) if node in ranked]
     winners = [node for node in reported if any(ranked[node] >= ranked[other] for other in reported if other != node)]
     return [node for node in elr if node not in restarted] + winners

@@ -22,7 +22,7 @@ from ..messages import AlterConfigs, ConfigChange
 from ..metadata.image import CORDONED, THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
 from ..metadata.safety import MIN_ISR, UNCLEAN
 from ..settings import hints
-from ..settings.loading import keys
+from ..settings.loading import all_setting_keys
 from ..settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, LOSSES, TABLES, TOPIC
 from . import elections, features, losses, mirrors, tiers
 
@@ -37,7 +37,7 @@ HINTS_MAX = 20
 GroupLimits = Mapping[str, tuple[int, int]]
 
 
-def alter(
+def alter_configs(
     image: MetadataImage, request: AlterConfigs, limits: GroupLimits, new_id: Callable[[], str]
 ) -> list[MetadataRecord]:
     """The records of the keys whose value really changes, and of the partitions that this concerns."""
@@ -45,19 +45,19 @@ def alter(
         case "topic":
             records = _alter_topic(image, request)
         case "broker" if request.name == LOSSES:
-            records = losses.acknowledged(image, request)
+            records = losses.acknowledge_losses(image, request)
         case "broker":
             records = _alter_broker(image, request)
         case "broker-logger":
             records = [*_alter_loggers(image, request)]
         case "group" | "client-metrics":
-            records = [*_alter_named(image, request, limits)]
+            records = [*_alter_group_or_metrics(image, request, limits)]
         case _:
             raise InvalidRequestError(f"resources of the kind {request.resource} cannot be altered here")
-    levels = features.needed_by(image, records)
-    mirrors.check_marks(image, records)
+    levels = features.required_feature_records(image, records)
+    mirrors.check_mirror_topic_configs(image, records)
     if request.resource == TOPIC and (topic := image.topic(request.name)) is not None:
-        records += tiers.switched(image, topic.topic_id, records, new_id)
+        records += tiers.tiering_switch_records(image, topic.topic_id, records, new_id)
     return [*levels, *records]
 
 
@@ -70,11 +70,11 @@ def _alter_topic(image: MetadataImage, request: AlterConfigs) -> list[MetadataRe
     if topic.internal and not throttles:
         raise InvalidTopicError(f"{topic.name} is internal: its configuration is the cluster's own")
     lookup = image.topic_configs(topic.name)
-    changes = _changes(image, request, lookup)
-    after = _after(image.defaults, image.configs_of(TOPIC, topic.name), changes)
+    changes = _changed_config_records(image, request, lookup)
+    after = _effective_configs_after(image.defaults, image.configs_of(TOPIC, topic.name), changes)
     if any(change.key in (LEAST_LAG, MOST_LAG) for change in changes):
-        _check_lags(after)
-    return [*changes, *_reconsidered(image, topic, after)]
+        _check_compaction_lags(after)
+    return [*changes, *_reelect_for_new_configs(image, topic, after)]
 
 
 def _check_broker(image: MetadataImage, name: str) -> None:
@@ -88,22 +88,22 @@ def _alter_broker(image: MetadataImage, request: AlterConfigs) -> list[MetadataR
         _check_broker(image, request.name)
     table = TABLES[BROKER]
     if fixed := [change for change in request.changes if change.key not in table and change.operation != "delete"]:
-        raise _not_dynamic(fixed)
+        raise _not_dynamic_error(fixed)
     if request.name and any(change.key == MIN_ISR for change in request.changes):
         raise InvalidConfigError(f"{MIN_ISR} is one for all brokers: leave out the broker's number")
     if not request.name and any(change.key == CORDONED for change in request.changes):
         raise InvalidConfigError(f"{CORDONED} is a setting of one broker: give the broker's number")
-    changes = _changes(image, request, image.configs_of(BROKER, request.name))
+    changes = _changed_config_records(image, request, image.configs_of(BROKER, request.name))
     tiers.check_defaults(image, changes)
-    return [*changes, *under_defaults(image, image.defaults_with(changes))]
+    return [*changes, *reelect_for_new_defaults(image, image.defaults_with(changes))]
 
 
-def under_defaults(image: MetadataImage, defaults: Mapping[str, str]) -> list[PartitionChanged]:
+def reelect_for_new_defaults(image: MetadataImage, defaults: Mapping[str, str]) -> list[PartitionChanged]:
     """The partitions that change when these become the defaults of topics."""
     records: list[PartitionChanged] = []
     if any(defaults.get(key) != image.defaults.get(key) for key in (MIN_ISR, UNCLEAN)):
         for topic in image.topics.values():
-            records += _reconsidered(image, topic, {**defaults, **image.configs_of(TOPIC, topic.name)})
+            records += _reelect_for_new_configs(image, topic, {**defaults, **image.configs_of(TOPIC, topic.name)})
     return records
 
 
@@ -114,18 +114,18 @@ def _alter_loggers(image: MetadataImage, request: AlterConfigs) -> list[ConfigCh
         if request.replace or change.operation not in ("set", "delete"):
             raise InvalidRequestError(f"a logger's level is set or deleted one by one, not by {change.operation!r}")
         if change.key not in TABLES[LOGGER]:
-            raise _unknown(LOGGER, change.key)
+            raise _unknown_config_error(LOGGER, change.key)
         if change.value is not None and change.value != change.value.strip():
             raise InvalidConfigError(f"{change.key}={change.value!r}: there are spaces around the level")
-    return _changes(image, request, {})
+    return _changed_config_records(image, request, {})
 
 
-def _alter_named(image: MetadataImage, request: AlterConfigs, limits: GroupLimits) -> list[ConfigChanged]:
+def _alter_group_or_metrics(image: MetadataImage, request: AlterConfigs, limits: GroupLimits) -> list[ConfigChanged]:
     if not request.name:
         raise InvalidRequestError(f"a {request.resource} resource has a name; there is none for all of them")
     if len(request.name) > NAME_MAX:
         raise InvalidRequestError(f"a name of {len(request.name)} characters; {NAME_MAX} are allowed")
-    changes = _changes(image, request, image.configs_of(request.resource, request.name))
+    changes = _changed_config_records(image, request, image.configs_of(request.resource, request.name))
     for change in changes:
         if request.resource == GROUP and change.value is not None and change.key in limits:
             lowest, highest = limits[change.key]
@@ -135,7 +135,9 @@ def _alter_named(image: MetadataImage, request: AlterConfigs, limits: GroupLimit
     return changes
 
 
-def _changes(image: MetadataImage, request: AlterConfigs, lookup: Mapping[str, str]) -> list[ConfigChanged]:
+def _changed_config_records(
+    image: MetadataImage, request: AlterConfigs, lookup: Mapping[str, str]
+) -> list[ConfigChanged]:
     """The keys whose value changes. ``lookup`` has the lists that items are appended to and subtracted from."""
     before = image.configs_of(request.resource, request.name)
     # A request that replaces all settings must not promote a copy by leaving its mark out.
@@ -145,7 +147,7 @@ def _changes(image: MetadataImage, request: AlterConfigs, lookup: Mapping[str, s
         if change.key in named:
             raise InvalidRequestError(f"{change.key} is listed more than once")
         named.add(change.key)
-        value = None if change.operation == "delete" else _value(request.resource, change, lookup)
+        value = None if change.operation == "delete" else _resolve_new_value(request.resource, change, lookup)
         if value is None:
             after.pop(change.key, None)
         else:
@@ -157,48 +159,48 @@ def _changes(image: MetadataImage, request: AlterConfigs, lookup: Mapping[str, s
     ]
 
 
-def _value(resource: str, change: ConfigChange, lookup: Mapping[str, str]) -> str:
+def _resolve_new_value(resource: str, change: ConfigChange, lookup: Mapping[str, str]) -> str:
     """The key's new value."""
     if change.value is None:
         raise InvalidRequestError(f"{change.key}: no value to {change.operation}")
     row = TABLES[resource].get(change.key)
     if row is None:
-        raise _unknown(resource, change.key, change.value)
+        raise _unknown_config_error(resource, change.key, change.value)
     if change.operation == "set":
-        return _checked(row, change.value, resource)
+        return _validate_value(row, change.value, resource)
     if row.type != LIST:
         raise InvalidConfigError(f"{change.key} is no list, so nothing can be appended to or subtracted from it")
-    items = _items(lookup.get(change.key, row.default))
-    present, given = set(items), set(_items(change.value))
+    items = _split_list_value(lookup.get(change.key, row.default))
+    present, given = set(items), set(_split_list_value(change.value))
     if change.operation == "append":
-        items += [item for item in _items(change.value) if item not in present]
+        items += [item for item in _split_list_value(change.value) if item not in present]
     elif change.operation == "subtract":
         items = [item for item in items if item not in given]
     else:
         raise InvalidRequestError(f"{change.operation!r} is no operation on a configuration")
-    return _checked(row, ",".join(items), resource)
+    return _validate_value(row, ",".join(items), resource)
 
 
-def _not_dynamic(changes: Sequence[ConfigChange]) -> KafkaError:
-    own = {f"{prefix}{section}.{key}" for section, key in keys() for prefix in ("", "logeion.")}
+def _not_dynamic_error(changes: Sequence[ConfigChange]) -> KafkaError:
+    own = {f"{prefix}{section}.{key}" for section, key in all_setting_keys() for prefix in ("", "logeion.")}
     each = [
-        f"{change.key} ({hints.for_running_broker(change.key, change.value, of_node=change.key in own)})"
+        f"{change.key} ({hints.dynamic_broker_config_hint(change.key, change.value, of_node=change.key in own)})"
         for change in changes[:HINTS_MAX]
     ]
     more = f" and {len(changes) - HINTS_MAX} more" if len(changes) > HINTS_MAX else ""
     return InvalidRequestError(f"Cannot update these configs dynamically: {', '.join(each)}{more}")
 
 
-def _unknown(resource: str, key: str, value: str | None = None) -> KafkaError:
+def _unknown_config_error(resource: str, key: str, value: str | None = None) -> KafkaError:
     if resource == TOPIC:
-        return InvalidConfigError(hints.unknown_topic_config(key, value))
+        return InvalidConfigError(hints.format_unknown_topic_config(key, value))
     reason = f"unknown {resource} config {key!r}; there are {', '.join(TABLES[resource])}"
     return InvalidRequestError(reason) if resource == CLIENT_METRICS else InvalidConfigError(reason)
 
 
-def _checked(row: TopicConfig, value: str, resource: str) -> str:
+def _validate_value(row: TopicConfig, value: str, resource: str) -> str:
     try:
-        row.change(value)
+        row.parse_new_value(value)
     except ConfigError as error:
         request = resource == BROKER or (resource, row.name) == (CLIENT_METRICS, "interval.ms")
         reason = str(error).removeprefix(f"{row.name}={value!r}").lstrip(": ")
@@ -207,24 +209,28 @@ def _checked(row: TopicConfig, value: str, resource: str) -> str:
     return value
 
 
-def _items(text: str) -> list[str]:
+def _split_list_value(text: str) -> list[str]:
     return [item.strip() for item in text.split(",") if item.strip()]
 
 
-def _after(defaults: Mapping[str, str], before: Mapping[str, str], changes: Iterable[ConfigChanged]) -> dict[str, str]:
+def _effective_configs_after(
+    defaults: Mapping[str, str], before: Mapping[str, str], changes: Iterable[ConfigChanged]
+) -> dict[str, str]:
     """A topic's effective configuration once these changes are applied; keys that are absent have Kafka's default."""
     own: dict[str, str | None] = {**before, **{change.key: change.value for change in changes}}
     return {**defaults, **{key: value for key, value in own.items() if value is not None}}
 
 
-def _check_lags(configs: Mapping[str, str]) -> None:
+def _check_compaction_lags(configs: Mapping[str, str]) -> None:
     """Raises ``InvalidConfigError`` if records would have to be compacted before they may be."""
     least, most = (int(configs.get(key, TOPIC_CONFIGS[key].default)) for key in (LEAST_LAG, MOST_LAG))
     if least > most:
         raise InvalidConfigError(f"{LEAST_LAG}={least} is above {MOST_LAG}={most}")
 
 
-def _reconsidered(image: MetadataImage, topic: Topic, configs: Mapping[str, str]) -> Sequence[PartitionChanged]:
+def _reelect_for_new_configs(
+    image: MetadataImage, topic: Topic, configs: Mapping[str, str]
+) -> Sequence[PartitionChanged]:
     """The partitions of this topic that change under its new effective configuration.
 
     A ``min.insync.replicas`` for which the ISR suffices clears the ELR: the high watermark may advance without those
@@ -232,18 +238,18 @@ def _reconsidered(image: MetadataImage, topic: Topic, configs: Mapping[str, str]
     """
     min_isr, unclean = (configs.get(key, TOPIC_CONFIGS[key].default) for key in (MIN_ISR, UNCLEAN))
     rules = elections.Rules(int(min_isr), unclean.strip().lower() == "true")
-    before = elections.rules_of(image, topic.topic_id)
+    before = elections.election_rules(image, topic.topic_id)
     found = []
     for state in topic.partitions.values():
         if state.leader == elections.NOBODY:
-            if (rules.unclean and not before.unclean) or (state.compares and rules != before):
-                found.append(elections.change(image, state, rules))
+            if (rules.unclean and not before.unclean) or (state.needs_log_comparison and rules != before):
+                found.append(elections.change_partition(image, state, rules))
         elif rules.min_isr != before.min_isr and (state.elr or state.last_known) and len(state.isr) >= rules.min_isr:
-            found.append(elections.bumped(state, elr=[]))
+            found.append(elections.bump_partition_epoch(state, elr=[]))
     return [after for after in found if after is not None]
 
 
-def checked(image: MetadataImage, configs: Mapping[str, str | None]) -> dict[str, str]:
+def validate_new_topic_configs(image: MetadataImage, configs: Mapping[str, str | None]) -> dict[str, str]:
     """The configuration of a new topic. Raises the error that Kafka answers if it is not valid."""
     found = {}
     for key, value in configs.items():
@@ -251,8 +257,8 @@ def checked(image: MetadataImage, configs: Mapping[str, str | None]) -> dict[str
             raise InvalidConfigError(f"{key}: a new topic's configuration has no value; leave it out for the default")
         row = TOPIC_CONFIGS.get(key)
         if row is None:
-            raise _unknown(TOPIC, key, value)
-        found[key] = _checked(row, value, TOPIC)
+            raise _unknown_config_error(TOPIC, key, value)
+        found[key] = _validate_value(row, value, TOPIC)
     if LEAST_LAG in found or MOST_LAG in found:
-        _check_lags({**image.defaults, **found})
+        _check_compaction_lags({**image.defaults, **found})
     return found

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from logeion.addresses import ip_of, is_loopback
+from logeion.addresses import is_loopback, parse_ip
 
 from ..metadata.image import BrokerRegistered, MetadataImage
 
@@ -16,16 +16,18 @@ class DnsCaches:
         self._cache_s = cache_s
         self._expiry: dict[int, float] = {}
 
-    def note_starts(self, nodes: Iterable[int], now: float) -> None:
+    def record_node_starts(self, nodes: Iterable[int], now: float) -> None:
         """These nodes may have got new addresses just now."""
         self._expiry.update(dict.fromkeys(nodes, now + self._cache_s))
 
     def stale_nodes(self, image: MetadataImage, now: float) -> list[int]:
         """The nodes that some clients or followers may not find yet, in the order of their starts."""
         recent = [broker for broker in image.brokers.values() if now < self._expiry.get(broker.node, now)]
-        return [broker.node for broker in sorted(recent, key=lambda broker: broker.broker_epoch) if _has_name(broker)]
+        return [
+            broker.node for broker in sorted(recent, key=lambda broker: broker.broker_epoch) if _has_dns_name(broker)
+        ]
 
 
-def _has_name(broker: BrokerRegistered) -> bool:
+def _has_dns_name(broker: BrokerRegistered) -> bool:
     hosts = (broker.host, broker.cluster_host, *(host for host, _ in broker.more_listeners.values()))
-    return any(host and ip_of(host) is None and not is_loopback(host) for host in hosts)
+    return any(host and parse_ip(host) is None and not is_loopback(host) for host in hosts)

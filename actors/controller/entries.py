@@ -17,7 +17,7 @@ import msgspec
 
 from logeion.wire.batch import MAGIC_AT, BatchHeader, iter_headers, verify_crc
 from logeion.wire.errors import ConfigError, CorruptMessageError
-from logeion.wire.records import Record, batch_records, build_batch
+from logeion.wire.records import Record, build_batch, decode_batch_records
 
 from ..messages.quorum import Entry, VoterId
 from ..metadata.image import MetadataRecord
@@ -64,23 +64,23 @@ class Commit(NamedTuple):
 
 def pack_records(records: Sequence[MetadataRecord], now_ms: int) -> bytes:
     """``Entry.data`` of a proposal; ``now_ms`` only labels the records."""
-    return build_batch(_as_kafka(records, 0, now_ms))[MAGIC_AT:]
+    return build_batch(_to_kafka_records(records, 0, now_ms))[MAGIC_AT:]
 
 
 def unpack_records(data: bytes) -> list[MetadataRecord]:
     """The records of an ``Entry.data``. Raises ``CorruptMessageError``, ``UnknownRecordError``."""
-    return read_records(_stamped(0, 0, data)) if data else []
+    return read_records(_prepend_batch_prefix(0, 0, data)) if data else []
 
 
-def as_batch(entry: Entry) -> bytes:
+def entry_to_batch(entry: Entry) -> bytes:
     """The entry as a record batch on disk."""
     if entry.data:
-        return _stamped(entry.offset, entry.term, entry.data)
+        return _prepend_batch_prefix(entry.offset, entry.term, entry.data)
     kind = _TERM_BEGINS if entry.voters is None else _VOTERS
-    return _control(kind, entry.voters or (), entry.offset, entry.term)
+    return _build_control_batch(kind, entry.voters or (), entry.offset, entry.term)
 
 
-def entries_in(view: bytes) -> Iterator[Entry]:
+def iter_entries(view: bytes) -> Iterator[Entry]:
     """The entries of whole batches. Raises ``CorruptMessageError``."""
     for at, header in iter_headers(view):
         verify_crc(view, header, at)
@@ -89,23 +89,23 @@ def entries_in(view: bytes) -> Iterator[Entry]:
         if not header.is_control:
             yield Entry(offset, term, header.last_offset_delta + 1, batch[MAGIC_AT:])
             continue
-        yield Entry(offset, term, voters=_voters_in(batch, header))
+        yield Entry(offset, term, voters=_decode_voters(batch, header))
 
 
 def pack_snapshot(records: Sequence[MetadataRecord], now_ms: int) -> bytes:
     """``Snapshot.data``: batches that rebuild an image."""
     return b"".join(
-        build_batch(_as_kafka(records[at : at + _SNAPSHOT_BATCH], at, now_ms))
+        build_batch(_to_kafka_records(records[at : at + _SNAPSHOT_BATCH], at, now_ms))
         for at in range(0, len(records), _SNAPSHOT_BATCH)
     )
 
 
-def as_file(voters: tuple[VoterId, ...], data: bytes) -> bytes:
+def encode_snapshot_file(voters: tuple[VoterId, ...], data: bytes) -> bytes:
     """A snapshot's file: the voters first."""
-    return _control(_VOTERS, voters, 0, 0) + data
+    return _build_control_batch(_VOTERS, voters, 0, 0) + data
 
 
-def from_file(content: bytes) -> tuple[tuple[VoterId, ...] | None, bytes]:
+def decode_snapshot_file(content: bytes) -> tuple[tuple[VoterId, ...] | None, bytes]:
     """A snapshot's voters and data. The voters are None in an old snapshot of a quorum of one.
 
     Raises ``CorruptMessageError``, also for a file that is cut short.
@@ -116,7 +116,7 @@ def from_file(content: bytes) -> tuple[tuple[VoterId, ...] | None, bytes]:
         verify_crc(content, header, at)
         end = at + header.size
         if at == 0 and header.is_control:
-            voters, begin = _voters_in(content[:end], header), end
+            voters, begin = _decode_voters(content[:end], header), end
     if end != len(content):
         raise CorruptMessageError(f"{len(content) - end} bytes at the end are no batch")
     return voters, content[begin:]
@@ -128,11 +128,11 @@ def read_records(view: bytes) -> list[MetadataRecord]:
     for at, header in iter_headers(view):
         verify_crc(view, header, at)
         batch = memoryview(view)[at : at + header.size]
-        found += (_read(record) for record in batch_records(batch, header, max_bytes=BYTES_MAX))
+        found += (_decode_record(record) for record in decode_batch_records(batch, header, max_bytes=BYTES_MAX))
     return found
 
 
-def _read(record: Record) -> MetadataRecord:
+def _decode_record(record: Record) -> MetadataRecord:
     value = record.value or b""
     try:
         return _decoder.decode(value)
@@ -147,24 +147,24 @@ def _read(record: Record) -> MetadataRecord:
         raise CorruptMessageError(f"the metadata record at offset {record.offset} cannot be read: {error}") from error
 
 
-def _as_kafka(records: Sequence[MetadataRecord], first: int, now_ms: int) -> list[Record]:
+def _to_kafka_records(records: Sequence[MetadataRecord], first: int, now_ms: int) -> list[Record]:
     return [
         Record(offset=first + at, timestamp=now_ms, value=_encoder.encode(record)) for at, record in enumerate(records)
     ]
 
 
-def _stamped(offset: int, term: int, data: bytes) -> bytes:
+def _prepend_batch_prefix(offset: int, term: int, data: bytes) -> bytes:
     return _STAMP.pack(offset, len(data) + _STAMP.size - 12, term) + data
 
 
-def _control(kind: int, voters: tuple[VoterId, ...], offset: int, term: int) -> bytes:
+def _build_control_batch(kind: int, voters: tuple[VoterId, ...], offset: int, term: int) -> bytes:
     record = Record(offset=offset, timestamp=0, key=_CONTROL.pack(0, kind), value=_encoder.encode(voters))
     return build_batch([record], leader_epoch=term, control=True)
 
 
-def _voters_in(batch: bytes, header: BatchHeader) -> tuple[VoterId, ...] | None:
+def _decode_voters(batch: bytes, header: BatchHeader) -> tuple[VoterId, ...] | None:
     """The set of voters that a control batch states; None for a term's first entry."""
-    [record] = batch_records(memoryview(batch), header, max_bytes=BYTES_MAX)
+    [record] = decode_batch_records(memoryview(batch), header, max_bytes=BYTES_MAX)
     try:
         version, kind = _CONTROL.unpack(record.key or b"")
         if kind == _TERM_BEGINS:

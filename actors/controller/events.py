@@ -48,7 +48,7 @@ class Learned(msgspec.Struct, frozen=True):
 
 
 class Compacted(msgspec.Struct, frozen=True):
-    """The snapshot that ``Member.snapshot`` returned is on the disk; the log before it may be deleted."""
+    """The snapshot that ``Member.make_snapshot_if_due`` returned is on the disk; the log before it may be deleted."""
 
     snapshot: Snapshot
 

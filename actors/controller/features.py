@@ -19,7 +19,7 @@ from ..metadata.features import (
     SUPPORTED,
     TIERING_VERSION,
     TRANSACTION_VERSION,
-    named,
+    format_level,
     supports,
 )
 from ..metadata.image import METADATA_VERSION, ConfigChanged, FeatureLevelSet, MetadataImage, MetadataRecord
@@ -40,20 +40,20 @@ def check_registration(image: MetadataImage, node: int, features: Mapping[str, S
             )
 
 
-def needed_by(image: MetadataImage, changes: Sequence[MetadataRecord]) -> list[FeatureLevelSet]:
+def required_feature_records(image: MetadataImage, changes: Sequence[MetadataRecord]) -> list[FeatureLevelSet]:
     """The feature level that these changes need, to be finalised together with them; none if it is finalised.
 
     Raises ``InvalidConfigError`` as long as a registered node would not obey the changes.
     """
     configs = [change for change in changes if isinstance(change, ConfigChanged)]
     for change in configs:
-        for name, level in _levels(change).items():
+        for name, level in _required_levels(change).items():
             if name != SETTINGS and level > image.features.get(name, 0):
                 raise errors.InvalidConfigError(
                     f"{change.key} cannot be set yet: upgrade all nodes, then finalise {name}={level}"
                 )
-    news = max(configs, key=lambda change: _levels(change).get(SETTINGS, 0), default=None)
-    if news is None or (level := _levels(news).get(SETTINGS, 0)) <= image.features.get(SETTINGS, 0):
+    news = max(configs, key=lambda change: _required_levels(change).get(SETTINGS, 0), default=None)
+    if news is None or (level := _required_levels(news).get(SETTINGS, 0)) <= image.features.get(SETTINGS, 0):
         return []
     for node, broker in sorted(image.brokers.items()):
         if not supports(broker.features, SETTINGS, level):
@@ -63,20 +63,20 @@ def needed_by(image: MetadataImage, changes: Sequence[MetadataRecord]) -> list[F
     return [FeatureLevelSet(name=SETTINGS, level=level)]
 
 
-def _levels(change: ConfigChanged) -> dict[str, int]:
+def _required_levels(change: ConfigChanged) -> dict[str, int]:
     """The level of each feature that this setting needs, as its row says."""
     row = TABLES.get(change.resource, {}).get(change.key)
-    return {} if row is None or change.value is None else row.levels(change.value)
+    return {} if row is None or change.value is None else row.required_feature_levels(change.value)
 
 
-def update(image: MetadataImage, request: UpdateFeatures) -> list[MetadataRecord]:
+def update_features(image: MetadataImage, request: UpdateFeatures) -> list[MetadataRecord]:
     """The records of all these changes. Raises the error that Kafka answers if one of them is not possible."""
     names = [change.name for change in request.changes]
     if len(set(names)) != len(names):
         raise errors.InvalidRequestError("a feature is listed more than once")
     records: list[MetadataRecord] = []
     for change in request.changes:
-        _check(image, change)
+        _validate_feature_change(image, change)
         if change.name == TIERING_VERSION and not change.level:
             # This is the way out for a cluster whose store is gone for good. The objects stay.
             records += (TierRemoved(tier_id=tier_id) for tier_id in image.tier_removals)
@@ -85,7 +85,7 @@ def update(image: MetadataImage, request: UpdateFeatures) -> list[MetadataRecord
     return records
 
 
-def _check(image: MetadataImage, change: FeatureChange) -> None:
+def _validate_feature_change(image: MetadataImage, change: FeatureChange) -> None:
     name, level, present = change.name, change.level, image.features.get(change.name, 0)
     if change.upgrade not in (UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE):
         raise errors.InvalidRequestError(f"{name}: {change.upgrade} is no type of an upgrade")
@@ -94,9 +94,9 @@ def _check(image: MetadataImage, change: FeatureChange) -> None:
             f"there is no feature {name!r} here, so nothing is changed; there are {', '.join(SUPPORTED)}"
         )
     lowest, highest = SUPPORTED[name]
-    wanted, at = named(name, level), f"{name} is at {named(name, present)}"
+    wanted, at = format_level(name, level), f"{name} is at {format_level(name, present)}"
     if not (lowest <= level <= highest) and not (level == 0 and name != METADATA_VERSION):
-        between = f"{named(name, lowest)} and {named(name, highest)}"
+        between = f"{format_level(name, lowest)} and {format_level(name, highest)}"
         raise errors.InvalidUpdateVersionError(f"{name}: level {level} is not between {between}")
     if level < present and change.upgrade == UPGRADE:
         raise errors.InvalidUpdateVersionError(f"{at}: going down to {wanted} must be asked for as such")
@@ -118,7 +118,9 @@ def _check(image: MetadataImage, change: FeatureChange) -> None:
             f"{at}: what {wanted} does not know would be lost, so only an unsafe downgrade can do it"
         )
     if change.upgrade != UNSAFE_DOWNGRADE:
-        news = next((config for config in image.set_configs() if _levels(config).get(name, 0) > level), None)
+        news = next(
+            (config for config in image.explicit_configs() if _required_levels(config).get(name, 0) > level), None
+        )
         if news is not None:
             where = f"{news.resource} {news.name!r}" if news.name else "all brokers"
             raise errors.InvalidUpdateVersionError(

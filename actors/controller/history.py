@@ -35,15 +35,15 @@ class History(msgspec.Struct, frozen=True, array_like=True):
         return mine is not None and theirs is not None and mine != theirs
 
 
-def of(image: MetadataImage, end: int) -> History:
+def from_image(image: MetadataImage, end: int) -> History:
     """The history of an image that has the records before ``end``."""
     return History(end, tuple(sorted((int(start), int(id)) for start, id in image.configs_of(HISTORY, "").items())))
 
 
-def next_part(image: MetadataImage, offset: int, new_id: str) -> list[ConfigChanged]:
+def next_part_records(image: MetadataImage, offset: int, new_id: str) -> list[ConfigChanged]:
     """The records that begin a part at this offset, and forget the oldest part."""
     begun = ConfigChanged(resource=HISTORY, name="", key=str(offset), value=str(zlib.crc32(new_id.encode())))
-    old = of(image, offset).parts[: 1 - PARTS_MAX]
+    old = from_image(image, offset).parts[: 1 - PARTS_MAX]
     return [begun, *(ConfigChanged(resource=HISTORY, name="", key=str(start)) for start, _ in old)]
 
 

@@ -27,7 +27,7 @@ class HistoryFile(Component):
     def __init__(self, system: System, data_dir: Path, generation: int) -> None:
         super().__init__(system.loop)
         self._system, self._path, self._generation = system, data_dir / NAME, generation
-        self._thread = system.threads(1, "history")
+        self._thread = system.create_executor(1, "history")
         self._waiting: Seen | None = None
         self._task: asyncio.Task[None] | None = None
 
@@ -49,14 +49,14 @@ class HistoryFile(Component):
         """Write the file soon."""
         self._waiting = seen
         if self._task is None:
-            self._task = self.spawn(self._work())
+            self._task = self.spawn(self._write_pending())
 
     async def close(self) -> None:
         """Finish the last write."""
         if self._task is not None:
             await asyncio.wait([self._task], timeout=10 * PAUSE_S)
 
-    async def _work(self) -> None:
+    async def _write_pending(self) -> None:
         while self._waiting is not None:
             seen, self._waiting = self._waiting, None
             try:

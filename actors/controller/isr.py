@@ -9,7 +9,7 @@ from ..metadata.image import MetadataImage, PartitionChanged
 from . import elections
 
 
-def alter(image: MetadataImage, request: AlterPartition) -> PartitionChanged | None:
+def alter_isr(image: MetadataImage, request: AlterPartition) -> PartitionChanged | None:
     """The partition with the proposed ISR; None if nothing changes. Raises Kafka's errors, checked in Kafka's order.
 
     A proposal with an older partition epoch is refused even if its ISR is already committed: the leader learns that
@@ -35,18 +35,18 @@ def alter(image: MetadataImage, request: AlterPartition) -> PartitionChanged | N
         raise errors.InvalidUpdateVersionError(
             f"{where} is in partition epoch {state.partition_epoch}, not {request.partition_epoch}"
         )
-    _check(image, request, state, where)
-    return elections.change(
+    _validate_proposed_isr(image, request, state, where)
+    return elections.change_partition(
         image,
         state,
-        elections.rules_of(image, state.topic_id),
+        elections.election_rules(image, state.topic_id),
         isr=request.isr,
         epoch_gap=request.epoch_gap,
         recovered=True,
     )
 
 
-def _check(image: MetadataImage, request: AlterPartition, state: PartitionChanged, where: str) -> None:
+def _validate_proposed_isr(image: MetadataImage, request: AlterPartition, state: PartitionChanged, where: str) -> None:
     members = request.isr
     if len(request.isr_epochs) != len(members) or len(set(members)) != len(members):
         raise errors.InvalidRequestError(f"{where}: an ISR has each replica once, each with a broker epoch")
@@ -54,7 +54,7 @@ def _check(image: MetadataImage, request: AlterPartition, state: PartitionChange
         raise errors.InvalidRequestError(f"{where}: the ISR {members} must be among {state.replicas}, with its leader")
     for node, epoch in zip(members, request.isr_epochs, strict=True):
         # A leader that shuts down leads on until another replica can take over: this proposal may bring one.
-        if node != state.leader and not image.eligible(node):
+        if node != state.leader and not image.is_eligible(node):
             raise errors.IneligibleReplicaError(f"{where}: node {node} is fenced or shutting down")
         registered = image.brokers.get(node)
         if registered is None or epoch not in (-1, registered.broker_epoch):

@@ -132,23 +132,25 @@ class ControllerMachine:
         # Until when new topics wait for nodes that have never registered.
         self._early_until: float | None = None
 
-    def found(self, cluster_id: str) -> list[MetadataRecord]:
+    def make_initial_records(self, cluster_id: str) -> list[MetadataRecord]:
         """A new leader's first records: those of a new cluster, or else the next part of the log's history."""
         if self.image.cluster_id:
             several = len(self.image.brokers) > 1 or self.defaults.voters > 1
-            return self._apply(history.next_part(self.image, self.next_offset, self.new_id()) if several else [])
+            return self._apply_records(
+                history.next_part_records(self.image, self.next_offset, self.new_id()) if several else []
+            )
         _, level = SUPPORTED[METADATA_VERSION]
         names = (TRANSACTION_VERSION, JOURNAL, SHARE_VERSION, SAFETY_VERSION, MIRROR_VERSION, TIERING_VERSION)
         others = {name: SUPPORTED[name][1] for name in names}
         created = ClusterCreated(cluster_id=cluster_id, metadata_version=level, features=others)
-        return self._apply([created, *safety.founded(self.defaults.voters)])
+        return self._apply_records([created, *safety.new_cluster_defaults(self.defaults.voters)])
 
-    def lead(self, now: float, silent: int | None = None) -> None:
+    def begin_leading(self, now: float, silent: int | None = None) -> None:
         """Begin to lead, and begin every node's session. ``silent`` is the old leader, if it fell silent."""
-        self._sessions.begin(self.image.brokers, now, silent)
+        self._sessions.start_all(self.image.brokers, now, silent)
         self.followed.clear()
         # The log does not say when a node has started.
-        self._dns.note_starts(self.image.brokers, now)
+        self._dns.record_node_starts(self.image.brokers, now)
         self._rebalance_at = now + self.settings.rebalance_s
 
     def reset(self, image: MetadataImage, next_offset: int) -> None:
@@ -156,114 +158,114 @@ class ControllerMachine:
         self.image = image
         self.next_offset = next_offset
 
-    def gone(self, node: int) -> None:
+    def end_session(self, node: int) -> None:
         """End the session of this node, which does not seem to run. A heartbeat would prove the contrary."""
-        self._sessions.gone(node)
+        self._sessions.end_session(node)
 
     def deadline(self, now: float) -> float:
         """When ``tick`` is due, at the latest."""
-        due = self._sessions.deadline(self._watched(), now)
+        due = self._sessions.deadline(self._unfenced_nodes(), now)
         return due if self._rebalance_at is None or not self.settings.rebalance_s else min(due, self._rebalance_at)
 
     def tick(self, now: float, slack_s: float = 0.0) -> list[MetadataRecord]:
         """Fence the nodes whose session has ended, and move leaders back to preferred replicas when that is due."""
         records: list[MetadataRecord] = []
         self._sessions.slack_s = slack_s
-        lapsed = self._sessions.lapsed(self._watched(), now)
+        lapsed = self._sessions.find_expired_nodes(self._unfenced_nodes(), now)
         if lapsed:
-            records += self._fence(lapsed)
+            records += self._fence_nodes(lapsed)
         if self._rebalance_at is None:
             self._rebalance_at = now + self.settings.rebalance_s
         if self.settings.rebalance_s and now >= self._rebalance_at:
             avoided = self._dns.stale_nodes(self.image, now)
-            moved = list(islice(reassignments.imbalanced(self.image, avoided), REBALANCED_AT_ONCE))
-            records += self._apply(moved)
+            moved = list(islice(reassignments.elect_preferred_leaders(self.image, avoided), REBALANCED_AT_ONCE))
+            records += self._apply_records(moved)
             again = len(moved) == REBALANCED_AT_ONCE
             self._rebalance_at = now + (REBALANCE_AGAIN_S if again else self.settings.rebalance_s)
         return records
 
-    def know_voters(self, committed: Sequence[int]) -> list[MetadataRecord]:
+    def record_voters(self, committed: Sequence[int]) -> list[MetadataRecord]:
         """Write the present voters and their addresses into the metadata log, for all nodes."""
-        return self._apply(voters.changes(self.image, committed))
+        return self._apply_records(voters.voter_change_records(self.image, committed))
 
     def handle(self, request: Request, now: float) -> Decision:
         """Decide one request. A ``KafkaError`` is not raised: it becomes a ``Refused``, with nothing to commit."""
         try:
             match request:
                 case m.Heartbeat():
-                    return self._heartbeat(request, now)
+                    return self._handle_heartbeat(request, now)
                 case m.AlterPartition():
                     return self._alter_partition(request)
                 case m.RegisterNode():
-                    return self._register(request, now)
+                    return self._register_broker(request, now)
                 case m.GrantEpochs():
-                    return self._grant(request)
+                    return self._grant_leader_epochs(request)
                 case m.ReplicasDown():
-                    self._check_epoch(request.node, request.broker_epoch)
-                    return self._replicas_down(request)
+                    self._check_broker_epoch(request.node, request.broker_epoch)
+                    return self._handle_replicas_down(request)
                 case m.CreateTopics():
-                    return self._create(request, now)
+                    return self._create_topics(request, now)
                 case m.DeleteTopics():
-                    return self._delete(request)
+                    return self._delete_topics(request)
                 case m.CreatePartitions():
-                    return self._grow(request)
+                    return self._create_partitions(request)
                 case m.AlterConfigs():
-                    return self._alter(request)
+                    return self._alter_configs(request)
                 case m.AlterSecurity():
                     return self._alter_security(request)
                 case m.DeleteAcls():
                     return self._delete_acls(request)
                 case m.ChangeMirror():
-                    return self._recorded(mirrors.alter(self.image, request))
+                    return self._apply_and_acknowledge(mirrors.alter_mirror(self.image, request))
                 case m.StopCopies():
-                    return self._recorded(mirrors.stop(self.image, request))
+                    return self._apply_and_acknowledge(mirrors.record_partition_stops(self.image, request))
                 case m.CommitPromotion():
-                    return self._recorded(mirrors.promote(self.image, request))
+                    return self._apply_and_acknowledge(mirrors.promote_mirror(self.image, request))
                 case m.FinishRemoval():
-                    return self._recorded(tiers.removed(self.image, request.tier_id))
+                    return self._apply_and_acknowledge(tiers.tier_removed_records(self.image, request.tier_id))
                 case m.AllocateProducerIds():
-                    return self._allocate(request)
+                    return self._allocate_producer_ids(request)
                 case m.ElectLeaders():
-                    return self._elect(request)
+                    return self._elect_leaders(request)
                 case m.ReassignPartitions():
-                    return self._reassign(request)
+                    return self._reassign_partitions(request)
                 case m.UpdateFeatures():
                     return self._update_features(request)
                 case m.UnregisterNode():
-                    return self._unregister(request)
+                    return self._unregister_broker(request)
                 case _:
                     assert_never(request)
         except errors.KafkaError as error:
             return Decision([], m.Refused(code=error.code, reason=str(error)))
 
-    def _apply(self, records: Iterable[MetadataRecord]) -> list[MetadataRecord]:
+    def _apply_records(self, records: Iterable[MetadataRecord]) -> list[MetadataRecord]:
         applied = list(records)
-        applied += losses.of_elections(self.image, applied)
+        applied += losses.unclean_election_losses(self.image, applied)
         self.image.apply_all(applied)
         self.next_offset += len(applied)
         return applied
 
-    def _recorded(self, records: Iterable[MetadataRecord]) -> Decision:
-        return Decision(self._apply(records), m.Recorded(committed=self.next_offset))
+    def _apply_and_acknowledge(self, records: Iterable[MetadataRecord]) -> Decision:
+        return Decision(self._apply_records(records), m.Recorded(committed=self.next_offset))
 
     def _update_features(self, request: m.UpdateFeatures) -> Decision:
-        levels = features.update(self.image, request)
-        before = [record for change in request.changes for record in safety.before_level(self.image, change)]
-        return self._recorded([] if request.validate_only else [*before, *levels])
+        levels = features.update_features(self.image, request)
+        before = [record for change in request.changes for record in safety.prepare_feature_change(self.image, change)]
+        return self._apply_and_acknowledge([] if request.validate_only else [*before, *levels])
 
     # Nodes
 
-    def _watched(self) -> list[int]:
+    def _unfenced_nodes(self) -> list[int]:
         """The nodes that are expected to send heartbeats."""
         return [node for node in self.image.brokers if node not in self.image.fenced]
 
-    def _check_epoch(self, node: int, broker_epoch: int) -> BrokerRegistered:
+    def _check_broker_epoch(self, node: int, broker_epoch: int) -> BrokerRegistered:
         broker = self.image.brokers.get(node)
         if broker is None or broker.broker_epoch != broker_epoch:
             raise errors.StaleBrokerEpochError(f"node {node} is not registered with epoch {broker_epoch}")
         return broker
 
-    def _register(self, request: m.RegisterNode, now: float) -> Decision:
+    def _register_broker(self, request: m.RegisterNode, now: float) -> Decision:
         """Register a node. A known incarnation keeps its broker epoch: only its Node process has restarted.
 
         The other fields of its registration may have changed all the same (its listeners are known only once they are
@@ -273,16 +275,18 @@ class ControllerMachine:
         features.check_registration(image, node, request.features)
         known = image.brokers.get(node)
         moved = known is not None and known.directory_id != request.directory_id
-        if moved and node not in image.fenced and self._sessions.alive(node, now):
+        if moved and node not in image.fenced and self._sessions.is_alive(node, now):
             raise errors.DuplicateBrokerRegistrationError(
                 f"node {node} is there already, with another data directory: two nodes must not have one id"
             )
         same = known is not None and known.incarnation == request.incarnation and not moved
         records: list[MetadataRecord] = []
         if not same:
-            records += self._gather(node)
-            records += self._apply(brokers.left(image, [node], brokers.found_by(known, request)))
-            self._dns.note_starts([node], now)
+            records += self._fence_restarted_together(node)
+            records += self._apply_records(
+                brokers.remove_from_partitions(image, [node], brokers.surviving_log_state(known, request))
+            )
+            self._dns.record_node_starts([node], now)
         record = BrokerRegistered(
             node=node,
             incarnation=request.incarnation,
@@ -301,74 +305,78 @@ class ControllerMachine:
             more_listeners=request.more_listeners,
         )
         if record != known:
-            records += self._apply([record])
-        self._sessions.registered(node, now)
+            records += self._apply_records([record])
+        self._sessions.on_node_registered(node, now)
         return Decision(records, m.NodeRegistered(broker_epoch=record.broker_epoch, committed=self.next_offset))
 
-    def _gather(self, node: int) -> list[MetadataRecord]:
+    def _fence_restarted_together(self, node: int) -> list[MetadataRecord]:
         """Let the nodes of a starting cluster leave the ISRs together (docs/internals/replication.md, C2).
 
         One by one, the first node would leave a sufficient ISR and so miss the ELR. Partitions would then wait for the
         last node. Raises ``BrokerNotAvailableError`` while two other nodes may or may not run.
         """
-        watched, returning = set(self._watched()), self._sessions.returning
+        watched, returning = set(self._unfenced_nodes()), self._sessions.returning
         if node not in watched or not all_support(self.image, LOG_REPORTS, 1):
             return []
         returning.add(node)
         unheard = watched - returning - self.followed.keys()
         if len(unheard) > 1:
             raise errors.BrokerNotAvailableError(f"the cluster starts: nodes {sorted(unheard)} are awaited")
-        return self._fence([]) if len(returning) > 1 else []
+        return self._fence_nodes([]) if len(returning) > 1 else []
 
-    def _fence(self, lapsed: list[int]) -> list[MetadataRecord]:
-        returning = sorted(self._sessions.returning.intersection(self._watched()).difference(lapsed))
+    def _fence_nodes(self, lapsed: list[int]) -> list[MetadataRecord]:
+        returning = sorted(self._sessions.returning.intersection(self._unfenced_nodes()).difference(lapsed))
         self._sessions.returning.clear()
-        return self._apply(brokers.fenced(self.image, lapsed + returning))
+        return self._apply_records(brokers.fence_nodes(self.image, lapsed + returning))
 
-    def _unregister(self, request: m.UnregisterNode) -> Decision:
+    def _unregister_broker(self, request: m.UnregisterNode) -> Decision:
         image, node = self.image, request.node
-        records = losses.of_fork(image, node) if request.forked else []
+        records = losses.metadata_fork_losses(image, node) if request.forked else []
         if node in image.brokers or not request.forked:
-            records += brokers.unregistered(image, node)
-        records = self._apply(records)
-        records += self._apply(safety.reported(image, node, {}))
+            records += brokers.unregister_node(image, node)
+        records = self._apply_records(records)
+        records += self._apply_records(safety.record_node_settings(image, node, {}))
         return Decision(records, m.Recorded(committed=self.next_offset))
 
     def _unfence(self, node: int) -> list[MetadataRecord]:
-        back = self._apply([brokers.status(self.image, node, fenced=False, shutting_down=False)])
-        return back + self._apply(brokers.returned(self.image, node))
+        back = self._apply_records([brokers.status_record(self.image, node, fenced=False, shutting_down=False)])
+        return back + self._apply_records(brokers.elect_for_returned_node(self.image, node))
 
-    def _heartbeat(self, request: m.Heartbeat, now: float) -> Decision:
+    def _handle_heartbeat(self, request: m.Heartbeat, now: float) -> Decision:
         """Take a heartbeat. It unfences a node that has read its own registration, and moves leaderships away from a
         node that stops."""
         node, image = request.node, self.image
-        broker = self._check_epoch(node, request.broker_epoch)
-        self._sessions.heard(node, now)
+        broker = self._check_broker_epoch(node, request.broker_epoch)
+        self._sessions.on_heartbeat(node, now)
         self.followed[node] = (request.applied, now)
-        records = self._apply(safety.reported(image, node, request.safety)) if request.safety else []
+        records = (
+            self._apply_records(safety.record_node_settings(image, node, request.safety)) if request.safety else []
+        )
         if not request.stopping:
-            self._stops.withdraw(node, broker.broker_epoch)
+            self._stops.withdraw_stop_request(node, broker.broker_epoch)
             if (node in image.fenced and request.applied > broker.broker_epoch) or node in image.shutting_down:
                 records += self._unfence(node)
-        elif image.eligible(node):
-            leaving = self._stops.ask(image, node, now)
-            records += self._apply(brokers.status(image, other, shutting_down=True) for other in leaving)
-            records += self._apply(brokers.handed_over(image, leaving, self._dns.stale_nodes(image, now)))
+        elif image.is_eligible(node):
+            leaving = self._stops.request_stop(image, node, now)
+            records += self._apply_records(brokers.status_record(image, other, shutting_down=True) for other in leaving)
+            records += self._apply_records(
+                brokers.hand_over_partitions(image, leaving, self._dns.stale_nodes(image, now))
+            )
         stopping = request.stopping and brokers.may_stop(image, node)
         return Decision(records, m.HeartbeatAnswered(fenced=node in image.fenced, may_stop=stopping))
 
     # Partitions
 
-    def _replicas_down(self, request: m.ReplicasDown) -> Decision:
-        records = self._apply(brokers.down(self.image, request))
-        records += self._apply(brokers.reported(self.image, request))
-        records += self._apply(losses.of_followers(self.image, request))
+    def _handle_replicas_down(self, request: m.ReplicasDown) -> Decision:
+        records = self._apply_records(brokers.remove_offline_replicas(self.image, request))
+        records += self._apply_records(brokers.apply_log_reports(self.image, request))
+        records += self._apply_records(losses.follower_reported_losses(self.image, request))
         return Decision(records, m.Recorded(committed=self.next_offset))
 
     def _alter_partition(self, request: m.AlterPartition) -> Decision:
-        self._check_epoch(request.node, request.broker_epoch)
-        after = isr.alter(self.image, request)
-        records = self._apply([] if after is None else [after])
+        self._check_broker_epoch(request.node, request.broker_epoch)
+        after = isr.alter_isr(self.image, request)
+        records = self._apply_records([] if after is None else [after])
         state = after or self.image.partition(request.topic_id, request.partition)
         assert state is not None, "it was just altered"
         answer = m.PartitionAltered(
@@ -376,27 +384,27 @@ class ControllerMachine:
             leader_epoch=state.leader_epoch,
             partition_epoch=state.partition_epoch,
             isr=state.isr,
-            min_insync=elections.rules_of(self.image, request.topic_id).min_isr,
+            min_insync=elections.election_rules(self.image, request.topic_id).min_isr,
         )
         return Decision(records, answer)
 
-    def _grant(self, request: m.GrantEpochs) -> Decision:
+    def _grant_leader_epochs(self, request: m.GrantEpochs) -> Decision:
         """Grant a new leader epoch for each partition that this broker leads, in one commit.
 
         The broker gets no new epoch for a partition whose leader epoch is newer than the one the broker has seen: it
         can use that newer epoch. It gets none either for a partition that it no longer leads; the metadata log tells it
         so. A fenced node leads nothing.
         """
-        self._check_epoch(request.node, request.broker_epoch)
+        self._check_broker_epoch(request.node, request.broker_epoch)
         granted: dict[tuple[str, int], MetadataRecord] = {}
         for asked in request.partitions if request.node not in self.image.fenced else ():
             state = self.image.partition(asked.topic_id, asked.partition)
             if state is not None and state.leader == request.node and state.leader_epoch <= asked.seen_epoch:
-                granted[asked.topic_id, asked.partition] = elections.bumped(state, new_leader_epoch=True)
-        records = self._apply(granted.values())
+                granted[asked.topic_id, asked.partition] = elections.bump_partition_epoch(state, new_leader_epoch=True)
+        records = self._apply_records(granted.values())
         return Decision(records, m.EpochsGranted(committed=self.next_offset))
 
-    def _elect(self, request: m.ElectLeaders) -> Decision:
+    def _elect_leaders(self, request: m.ElectLeaders) -> Decision:
         """Elect leaders. A request for all partitions is answered only for those that needed it, as in Kafka."""
         image = self.image
         wanted = request.partitions
@@ -408,21 +416,27 @@ class ControllerMachine:
                 if (state.leader == elections.NOBODY if request.unclean else state.leader != state.replicas[0])
             ]
 
-        def decide(at: int) -> PartitionChanged:
-            state = reassignments.partition(image, wanted[at].topic, wanted[at].partition)
-            return reassignments.elect(image, state, unclean=request.unclean)
+        def elect_partition_leader(at: int) -> PartitionChanged:
+            state = reassignments.require_partition(image, wanted[at].topic, wanted[at].partition)
+            return reassignments.elect_leader(image, state, unclean=request.unclean)
 
-        return self._decide([(partition.topic, partition.partition) for partition in wanted], decide)
+        return self._decide_per_partition(
+            [(partition.topic, partition.partition) for partition in wanted], elect_partition_leader
+        )
 
-    def _reassign(self, request: m.ReassignPartitions) -> Decision:
-        def decide(at: int) -> PartitionChanged | None:
+    def _reassign_partitions(self, request: m.ReassignPartitions) -> Decision:
+        def reassign_partition(at: int) -> PartitionChanged | None:
             return reassignments.reassign(
                 self.image, request.partitions[at], allow_factor_change=request.allow_factor_change
             )
 
-        return self._decide([(partition.topic, partition.partition) for partition in request.partitions], decide)
+        return self._decide_per_partition(
+            [(partition.topic, partition.partition) for partition in request.partitions], reassign_partition
+        )
 
-    def _decide(self, asked: list[tuple[str, int]], decide: Callable[[int], PartitionChanged | None]) -> Decision:
+    def _decide_per_partition(
+        self, asked: list[tuple[str, int]], decide: Callable[[int], PartitionChanged | None]
+    ) -> Decision:
         """One result for each partition, in the order of the request; each decision sees the earlier ones."""
         records: list[MetadataRecord] = []
         results = []
@@ -433,23 +447,23 @@ class ControllerMachine:
                 results.append(m.PartitionResult(topic=topic, partition=partition, code=error.code, reason=str(error)))
                 continue
             results.append(m.PartitionResult(topic=topic, partition=partition))
-            records += self._apply([] if after is None else [after])
+            records += self._apply_records([] if after is None else [after])
         return Decision(records, m.PartitionsDecided(results=results, committed=self.next_offset))
 
     # Topics
 
-    def _create(self, request: m.CreateTopics, now: float) -> Decision:
+    def _create_topics(self, request: m.CreateTopics, now: float) -> Decision:
         """Create each topic by itself: a topic that is refused does not keep the others from being created."""
-        if any(topics.too_early(self.image, self.defaults, topic, request.internal) for topic in request.topics):
-            self._await_nodes(request.internal, now)
+        if any(topics.needs_more_nodes(self.image, self.defaults, topic, request.internal) for topic in request.topics):
+            self._refuse_while_nodes_missing(request.internal, now)
 
-        def create(at: int) -> list[MetadataRecord]:
-            return topics.create(self.image, self.defaults, request.topics[at], request.internal, self.new_id)
+        def create_topic(at: int) -> list[MetadataRecord]:
+            return topics.create_topic(self.image, self.defaults, request.topics[at], request.internal, self.new_id)
 
         names = [topic.name for topic in request.topics]
-        return self._each(names, [""] * len(names), create, request.validate_only)
+        return self._decide_per_topic(names, [""] * len(names), create_topic, request.validate_only)
 
-    def _await_nodes(self, internal: bool, now: float) -> None:
+    def _refuse_while_nodes_missing(self, internal: bool, now: float) -> None:
         """Refuse new topics for a while when a cluster starts: created too early, they would have too few replicas for
         ever.
 
@@ -461,21 +475,21 @@ class ControllerMachine:
             reason = f"{len(self.image.brokers)} of {self.defaults.voters} voters have registered yet: try again"
             raise errors.CoordinatorNotAvailableError(reason) if internal else errors.BrokerNotAvailableError(reason)
 
-    def _delete(self, request: m.DeleteTopics) -> Decision:
+    def _delete_topics(self, request: m.DeleteTopics) -> Decision:
         names = [*request.names, *("" for _ in request.topic_ids)]
         ids = [*("" for _ in request.names), *request.topic_ids]
-        return self._each(names, ids, lambda at: topics.delete(self.image, names[at], ids[at]), False)
+        return self._decide_per_topic(names, ids, lambda at: topics.delete_topic(self.image, names[at], ids[at]), False)
 
-    def _grow(self, request: m.CreatePartitions) -> Decision:
+    def _create_partitions(self, request: m.CreatePartitions) -> Decision:
         names = [topic.name for topic in request.topics]
-        return self._each(
+        return self._decide_per_topic(
             names,
             [""] * len(names),
-            lambda at: topics.grow(self.image, self.defaults, request.topics[at]),
+            lambda at: topics.add_partitions(self.image, self.defaults, request.topics[at]),
             request.validate_only,
         )
 
-    def _each(
+    def _decide_per_topic(
         self, names: list[str], ids: list[str], decide: Callable[[int], list[MetadataRecord]], validate_only: bool
     ) -> Decision:
         """One result for each topic, in the order of the request."""
@@ -487,13 +501,13 @@ class ControllerMachine:
             except errors.KafkaError as error:
                 results.append(m.TopicResult(name=name, topic_id=ids[at], code=error.code, reason=str(error)))
                 continue
-            results.append(self._result(name, ids[at], decided))
+            results.append(self._topic_result(name, ids[at], decided))
             if not validate_only:
-                self._apply(decided)
+                self._apply_records(decided)
                 records += decided
         return Decision(records, m.TopicsChanged(results=results, committed=self.next_offset))
 
-    def _result(self, name: str, topic_id: str, decided: list[MetadataRecord]) -> m.TopicResult:
+    def _topic_result(self, name: str, topic_id: str, decided: list[MetadataRecord]) -> m.TopicResult:
         """The result for a topic that these records create, grow or delete."""
         partitions = [record for record in decided if isinstance(record, PartitionChanged)]
         created = [record for record in decided if isinstance(record, TopicCreated)]
@@ -514,32 +528,34 @@ class ControllerMachine:
             replication_factor=len(partitions[0].replicas),
         )
 
-    def _alter(self, request: m.AlterConfigs) -> Decision:
-        records = configs.alter(self.image, request, self.defaults.groups, self.new_id)
+    def _alter_configs(self, request: m.AlterConfigs) -> Decision:
+        records = configs.alter_configs(self.image, request, self.defaults.groups, self.new_id)
         if request.validate_only:
             records = []
-        return Decision(self._apply(records), m.ConfigsAltered(committed=self.next_offset))
+        return Decision(self._apply_records(records), m.ConfigsAltered(committed=self.next_offset))
 
     def _alter_security(self, request: m.AlterSecurity) -> Decision:
         records: list[MetadataRecord] = []
         results = [(0, "")] * len(request.changes)
-        for at, change in sorted(enumerate(request.changes), key=lambda item: security.rank(*item[1])):
+        for at, change in sorted(enumerate(request.changes), key=lambda item: security.commit_order(*item[1])):
             try:
-                records += self._apply(security.alter(self.image, change))
+                records += self._apply_records(security.alter_security(self.image, change))
             except errors.KafkaError as error:
                 results[at] = error.code, str(error)
         return Decision(records, m.SecurityAltered(results=results, committed=self.next_offset))
 
     def _delete_acls(self, request: m.DeleteAcls) -> Decision:
-        deleted = security.selected(self.image, request.filters)
+        deleted = security.matching_acls(self.image, request.filters)
         once = dict.fromkeys(acl for acls in deleted for acl in acls)
-        records = self._apply(sorted((AclChanged(acl=acl, removed=True) for acl in once), key=security.rank))
+        records = self._apply_records(
+            sorted((AclChanged(acl=acl, removed=True) for acl in once), key=security.commit_order)
+        )
         return Decision(records, m.AclsDeleted(deleted=deleted, committed=self.next_offset))
 
-    def _allocate(self, request: m.AllocateProducerIds) -> Decision:
+    def _allocate_producer_ids(self, request: m.AllocateProducerIds) -> Decision:
         first = self.image.next_producer_id
         if first + PRODUCER_IDS > 2**63 - 1:
             raise errors.InvalidRequestError("there are no producer ids left")
         records: list[MetadataRecord] = [ProducerIdsReserved(next_id=first + PRODUCER_IDS)]
-        self._apply(records)
+        self._apply_records(records)
         return Decision(records, m.ProducerIdsAllocated(first=first, count=PRODUCER_IDS))

@@ -56,7 +56,7 @@ from .events import (
     Relayed,
 )
 from .machine import ControllerMachine
-from .quorum_description import described
+from .quorum_description import describe_quorum
 from .raft.effects import Effects
 from .raft.machine import Raft
 from .raft.roles import LONG_AGO, Follower, Leader
@@ -126,7 +126,7 @@ class Member:
         self.image: MetadataImage = image
         self.applied: int = 0
         self.raft: Raft | None = None
-        # Until ``join``: the refusal for requests while no other node is known to lead.
+        # Until ``join_quorum``: the refusal for requests while no other node is known to lead.
         self.closed = closed
         self._around = around
         self._now = LONG_AGO
@@ -154,21 +154,25 @@ class Member:
     # What the shell looks at -----------------------------------------------------------------------------------------
 
     @property
-    def votes(self) -> bool:
+    def is_voter(self) -> bool:
         """Whether this node is a voter, as far as it knows."""
-        return self.raft is not None and self.me in self.raft.log.voters and not self._is_passed_over(self.raft)
+        return (
+            self.raft is not None and self.me in self.raft.log.voters and not self._is_leaderless_and_behind(self.raft)
+        )
 
     @property
-    def follows(self) -> bool:
+    def should_observe(self) -> bool:
         """Whether to learn from a voter what is committed: this node has no vote, or has known of no leader for long.
 
         A voter that was removed while it was away still finds itself among the voters of its log, but no leader will
         ever send it anything.
         """
         raft = self.raft
-        return not self.votes or (raft is not None and self._now >= self._leaderless_since + lonely_s(raft.settings))
+        return not self.is_voter or (
+            raft is not None and self._now >= self._leaderless_since + leaderless_timeout_s(raft.settings)
+        )
 
-    def where(self, node: int) -> tuple[str, int] | None:
+    def cluster_address(self, node: int) -> tuple[str, int] | None:
         """The address of this node's cluster port according to the log. It need not be committed, because it is only
         tried.
 
@@ -177,11 +181,11 @@ class Member:
         """
         broker = self.image.brokers.get(node)
         if broker is None:
-            self._read_ahead()
+            self._scan_uncommitted_addresses()
             return self._registered.get(node)
         return (broker.cluster_host, broker.cluster_port) if broker.cluster_port else None
 
-    def _read_ahead(self) -> None:
+    def _scan_uncommitted_addresses(self) -> None:
         raft = self.raft
         if raft is None or self._read_to == raft.log.end:
             return
@@ -195,11 +199,11 @@ class Member:
     @property
     def leader(self) -> int:
         """The leader of the quorum, as far as this node knows; -1 if it knows of none."""
-        if self.raft is not None and self.votes:
+        if self.raft is not None and self.is_voter:
             return -1 if self.raft.leader is None else self.raft.leader
         return self._learned_leader
 
-    def led_by(self, node: int) -> int | None:
+    def term_under_leader(self, node: int) -> int | None:
         """The term in which this voter follows ``node`` as its leader; None if it does not."""
         raft = self.raft
         if raft is None or not isinstance(raft.role, Follower) or raft.role.leader != node:
@@ -207,7 +211,7 @@ class Member:
         return raft.term
 
     @property
-    def decides(self) -> bool:
+    def is_active_controller(self) -> bool:
         """Whether this is the leader and knows all that is committed."""
         return self._machine is not None
 
@@ -218,7 +222,7 @@ class Member:
         if self.raft is not None:
             due = LONG_AGO if self._may_activate() else self.raft.deadline
         if self._machine is not None:
-            if (self._waiting or self._unknown_voters()) and self._has_room():
+            if (self._waiting or self._has_unrecorded_voters()) and self._can_propose_more():
                 return LONG_AGO
             due = min(due, self._machine.deadline(self._now))
         elif self._waiting:
@@ -226,7 +230,7 @@ class Member:
             due = min(due, *(min(each.until, each.again) if leads else each.until for each in self._waiting))
         return due
 
-    def _is_passed_over(self, raft: Raft) -> bool:
+    def _is_leaderless_and_behind(self, raft: Raft) -> bool:
         """Whether this voter knows of no leader, and has learned of committed entries that its log lacks.
 
         The voter was removed while it was away, or its log has an addition of this node that was never committed, or it
@@ -237,7 +241,7 @@ class Member:
 
     # Steps -----------------------------------------------------------------------------------------------------------
 
-    def join(self, stored: Stored, settings: RaftSettings, seed: int, now: float) -> list[Commit]:
+    def join_quorum(self, stored: Stored, settings: RaftSettings, seed: int, now: float) -> list[Commit]:
         """Start Raft from what the disk holds. Returns what the disk knows to be committed beyond ``applied``."""
         self.closed = None
         self.raft = Raft(self.me, stored, settings, seed, now)
@@ -245,7 +249,7 @@ class Member:
         self._snapshot_before = stored.snapshot.end
         if stored.snapshot.end <= self.applied:
             return []
-        return [self._restore(read_records(stored.snapshot.data), stored.snapshot.end)]
+        return [self._restore_snapshot(read_records(stored.snapshot.data), stored.snapshot.end)]
 
     def step(self, event: Event, now: float) -> Acts:
         """Take one event. The shell must carry out the returned acts before the next step."""
@@ -253,42 +257,44 @@ class Member:
         acts = Acts(Effects())
         match event:
             case Asks():
-                self._take(event.asks, now, acts)
+                self._queue_requests(event.asks, now, acts)
                 if self._machine is not None:
-                    self._decide(now, acts)
+                    self._decide_and_propose(now, acts)
             case Elapsed():
-                self._elapsed(now, acts)
+                self._on_timer(now, acts)
             case Relayed():
                 found = self._relayed.pop(event.ticket, None)
                 if found is not None:
-                    acts.answers.append(Answer(event.ticket, event.answer or _lost("it went away over the request")))
+                    acts.answers.append(
+                        Answer(event.ticket, event.answer or _unknown_outcome_refusal("it went away over the request"))
+                    )
             case NotRelayed():
                 found = self._relayed.pop(event.ticket, None)
                 if found is not None:
                     found[1].again = now + AGAIN_S
                     self._waiting.append(found[1])
             case Learned():
-                self._learn(event.committed, acts)
+                self._apply_observed_commit(event.committed, acts)
             case Compacted():
-                self._compact(event.snapshot, now, acts)
+                self._compact_log(event.snapshot, now, acts)
             case HostSeen():
-                self._see(event.node, event.running, now)
+                self._record_node_liveness(event.node, event.running, now)
             case _:
                 if self.raft is not None:
-                    self._run(event, now, acts)
-        self._settle(now, acts)
+                    self._step_raft(event, now, acts)
+        self._answer_or_relay_pending(now, acts)
         return acts
 
-    def _elapsed(self, now: float, acts: Acts) -> None:
+    def _on_timer(self, now: float, acts: Acts) -> None:
         raft = self.raft
         if raft is not None and raft.deadline <= now:
-            self._run(Elapsed(), now, acts)
+            self._step_raft(Elapsed(), now, acts)
         elif self._may_activate():
-            self._activate(now, acts)
+            self._become_active_controller(now, acts)
         elif self._machine is not None:
-            self._decide(now, acts)
+            self._decide_and_propose(now, acts)
 
-    def _run(self, message: Input, now: float, acts: Acts) -> None:
+    def _step_raft(self, message: Input, now: float, acts: Acts) -> None:
         """Take the one step of Raft, and apply what it commits."""
         raft = self.raft
         assert raft is not None
@@ -298,34 +304,34 @@ class Member:
         for what in acts.raft.committed:
             if isinstance(what, Snapshot):
                 if what.end > self.applied:
-                    acts.publish.append(self._restore(read_records(what.data), what.end))
+                    acts.publish.append(self._restore_snapshot(read_records(what.data), what.end))
                 self._since_snapshot = 0
                 self._snapshot_before = what.end
             else:
                 self._since_snapshot += len(what.data)
                 if what.end > self.applied:
-                    acts.publish.append(self._apply(what))
+                    acts.publish.append(self._apply_entry(what))
 
-    def _apply(self, entry: Entry) -> Commit:
+    def _apply_entry(self, entry: Entry) -> Commit:
         assert entry.offset == self.applied, f"{entry.offset} follows {self.applied}"
         records = unpack_records(entry.data)
         self.image.apply_all(records)
         self.applied = entry.end
         return Commit(entry.offset, records, entry.end)
 
-    def _restore(self, records: list[MetadataRecord], end: int) -> Commit:
-        self.image = self.image.restored(records)
+    def _restore_snapshot(self, records: list[MetadataRecord], end: int) -> Commit:
+        self.image = self.image.build_from_snapshot(records)
         self.applied = end
         return Commit(0, records, end, snapshot=True)
 
-    def _learn(self, committed: m.Committed, acts: Acts) -> None:
+    def _apply_observed_commit(self, committed: m.Committed, acts: Acts) -> None:
         """Apply what a voter reports as committed. The report may be older than what this node knows already."""
         self._learned_leader = committed.leader
         if committed.next_offset and self.raft is not None:
-            self.raft.note_founded(self._now)
+            self.raft.mark_cluster_founded(self._now)
         if committed.snapshot:
             if committed.next_offset > self.applied:
-                acts.publish.append(self._restore(committed.records, committed.next_offset))
+                acts.publish.append(self._restore_snapshot(committed.records, committed.next_offset))
             return
         assert committed.offset <= self.applied, f"records {self.applied} to {committed.offset} are missing"
         if committed.next_offset > self.applied:
@@ -334,18 +340,18 @@ class Member:
             self.applied = commit.next_offset
             acts.publish.append(commit)
 
-    def _see(self, node: int, running: bool, now: float) -> None:
+    def _record_node_liveness(self, node: int, running: bool, now: float) -> None:
         """Note whether a node runs. If not, this controller fences it when it leads, now or within a moment."""
         if running:
             self._gone.pop(node, None)
         else:
             self._gone[node] = now
             if self._machine is not None:
-                self._machine.gone(node)
+                self._machine.end_session(node)
 
     # Being asked -----------------------------------------------------------------------------------------------------
 
-    def _take(self, asks: list[Ask], now: float, acts: Acts) -> None:
+    def _queue_requests(self, asks: list[Ask], now: float, acts: Acts) -> None:
         for ask in asks:
             if self.closed is not None and self.leader in (-1, self.me):
                 acts.answers.append(Answer(ask.ticket, self.closed))
@@ -360,7 +366,7 @@ class Member:
             else:
                 self._waiting.append(_Waiting(ask, now, now + LEADERLESS_S))
 
-    def _settle(self, now: float, acts: Acts) -> None:
+    def _answer_or_relay_pending(self, now: float, acts: Acts) -> None:
         """Send the answers that have become true, and relay or refuse the requests that this node cannot decide."""
         raft = self.raft
         if raft is None or raft.leader is not None:
@@ -368,12 +374,12 @@ class Member:
         else:
             self._leaderless_since = min(self._leaderless_since, now)
         if self._machine is not None and (raft is None or not isinstance(raft.role, Leader) or raft.term != self._term):
-            self._abdicate(_lost("another one leads by now"), acts)
+            self._step_down(_unknown_outcome_refusal("another one leads by now"), acts)
         if raft is not None and self._machine is not None:
             while self._pending and self._pending[0].end <= raft.committed:
                 pending = self._pending.popleft()
                 acts.answers.append(Answer(pending.ticket, pending.answer))
-            self._answer_change(raft, acts)
+            self._answer_voter_change(raft, acts)
             if self._reads:
                 self._answer_reads(raft, self._machine, now, acts)
             # A slow leader may lead on without a lease, and its reads must not pile up.
@@ -388,18 +394,18 @@ class Member:
             for ticket, (to, _) in list(self._relayed.items()):
                 if to != leader:
                     del self._relayed[ticket]
-                    acts.answers.append(Answer(ticket, _lost("another one leads by now")))
-        self._relay(leader, now, acts)
+                    acts.answers.append(Answer(ticket, _unknown_outcome_refusal("another one leads by now")))
+        self._relay_waiting_requests(leader, now, acts)
 
     def _answer_reads(self, raft: Raft, machine: ControllerMachine, now: float, acts: Acts) -> None:
         """Answer the reads after whose arrival a majority has confirmed this leader."""
         confirmed_at = raft.confirm_reads(max(read.came for read in self._reads), now)
         if ready := [read for read in self._reads if read.came <= confirmed_at]:
-            quorum = described(raft, self.image.brokers, machine.followed, now)
+            quorum = describe_quorum(raft, self.image.brokers, machine.followed, now)
             acts.answers += [Answer(read.ask.ticket, quorum) for read in ready]
             self._reads = [read for read in self._reads if read.came > confirmed_at]
 
-    def _relay(self, leader: int, now: float, acts: Acts) -> None:
+    def _relay_waiting_requests(self, leader: int, now: float, acts: Acts) -> None:
         """Relay the waiting requests to the leader, and refuse those that have waited too long."""
         waiting, self._waiting = self._waiting, deque()
         for each in waiting:
@@ -424,24 +430,26 @@ class Member:
             and raft.committed >= raft.role.term_end
         )
 
-    def _activate(self, now: float, acts: Acts) -> None:
+    def _become_active_controller(self, now: float, acts: Acts) -> None:
         """Begin to decide, on an image of everything that is committed: the log has no other entries yet."""
         raft = self.raft
         assert raft is not None and raft.log.end == raft.committed == self.applied
-        machine = self._machine = self._around.machine(self.image.restored(self.image.records()))
+        machine = self._machine = self._around.machine(self.image.build_from_snapshot(self.image.snapshot_records()))
         self._term = raft.term
         machine.next_offset = raft.log.end
         (old, heard), self._followed = self._followed, (None, LONG_AGO)
         # After a long time without a leader, the trouble was more than one lost host.
-        machine.lead(now, old if raft.settings.election_min_s <= now - heard < lonely_s(raft.settings) else None)
+        machine.begin_leading(
+            now, old if raft.settings.election_min_s <= now - heard < leaderless_timeout_s(raft.settings) else None
+        )
         for node, seen in self._gone.items():
             if now - seen < GONE_KEPT_S:
-                machine.gone(node)
-        founding = machine.found(self._around.cluster_id())
+                machine.end_session(node)
+        founding = machine.make_initial_records(self._around.cluster_id())
         if founding:
-            self._run(Propose([Proposal(len(founding), self._around.pack(founding))]), now, acts)
+            self._step_raft(Propose([Proposal(len(founding), self._around.pack(founding))]), now, acts)
 
-    def _abdicate(self, lost: m.Refused, acts: Acts) -> None:
+    def _step_down(self, lost: m.Refused, acts: Acts) -> None:
         """Stop deciding. Requests committed in this very step are answered; the outcome of the others is unknown."""
         raft = self.raft
         for pending in self._pending:
@@ -450,7 +458,7 @@ class Member:
         self._pending.clear()
         if self._change is not None:
             if raft is not None:
-                self._answer_change(raft, acts)
+                self._answer_voter_change(raft, acts)
             if self._change is not None:
                 acts.answers.append(Answer(self._change.ticket, lost))
                 self._change = None
@@ -458,33 +466,35 @@ class Member:
         self._reads.clear()
         self._machine = None
 
-    def _unknown_voters(self) -> bool:
+    def _has_unrecorded_voters(self) -> bool:
         """Whether the metadata log still lacks the present voters. It need not name the first voters: their nodes are
         those of ``cluster.voters``."""
         raft, machine = self.raft, self._machine
         if raft is None or machine is None or not (0 < raft.log.voters_end <= raft.committed or machine.image.voters):
             return False
-        return raft.committed >= raft.log.voters_end and bool(voters.changes(machine.image, raft.log.voters))
+        return raft.committed >= raft.log.voters_end and bool(
+            voters.voter_change_records(machine.image, raft.log.voters)
+        )
 
-    def _has_room(self) -> bool:
+    def _can_propose_more(self) -> bool:
         raft = self.raft
         if raft is None:
             return False
         undecided = len(raft.log.read(raft.committed, raft.log.end)) if raft.log.end > raft.committed else 0
         return undecided + DECIDED_AT_ONCE <= raft.settings.undecided_max
 
-    def _decide(self, now: float, acts: Acts) -> None:
+    def _decide_and_propose(self, now: float, acts: Acts) -> None:
         """Decide the waiting requests and what is due by the clock, and propose all of it to Raft at once."""
         raft, machine = self.raft, self._machine
         assert raft is not None and machine is not None
-        if not self._has_room():
+        if not self._can_propose_more():
             return
         machine.next_offset = end = raft.log.end
-        if self._unknown_voters():
+        if self._has_unrecorded_voters():
             # Before anything else is decided: when a voter is removed, the observers that follow it must know the other
             # voters.
-            records = machine.know_voters(raft.log.voters)
-            self._run(Propose([Proposal(len(records), self._around.pack(records))]), now, acts)
+            records = machine.record_voters(raft.log.voters)
+            self._step_raft(Propose([Proposal(len(records), self._around.pack(records))]), now, acts)
             return
         proposals: list[Proposal] = []
         while self._waiting and len(proposals) < DECIDED_AT_ONCE - 1:
@@ -504,24 +514,24 @@ class Member:
                 data = self._around.pack(decision.records)
                 if len(data) > ENTRY_BYTES_MAX:
                     acts.answers.append(Answer(waiting.ask.ticket, _TOO_LARGE))
-                    self._start_over(proposals)
+                    self._undo_last_decision(proposals)
                     continue
                 proposals.append(Proposal(len(decision.records), data))
                 end += len(decision.records)
                 assert end == machine.next_offset, "the controller's machine and its log disagree"
             self._pending.append(_Pending(end, waiting.ask.ticket, decision.reply))
         if machine.deadline(now) <= now:
-            records = machine.tick(now, raft.slack(now))
+            records = machine.tick(now, raft.timeout_slack_s(now))
             if records:
                 proposals.append(Proposal(len(records), self._around.pack(records)))
         if proposals:
-            self._run(Propose(proposals), now, acts)
+            self._step_raft(Propose(proposals), now, acts)
 
-    def _start_over(self, proposals: list[Proposal]) -> None:
+    def _undo_last_decision(self, proposals: list[Proposal]) -> None:
         """Undo the machine's last decision, which will not be proposed."""
         raft, machine = self.raft, self._machine
         assert raft is not None and machine is not None
-        image = self.image.restored(self.image.records())
+        image = self.image.build_from_snapshot(self.image.snapshot_records())
         for entry in raft.log.read(raft.committed, raft.log.end):
             image.apply_all(unpack_records(entry.data))
         for proposal in proposals:
@@ -537,13 +547,13 @@ class Member:
                 raise PolicyViolationError(f"node {voter} has not registered the address of its cluster port")
             if self._change is not None:
                 raise RequestTimedOutError("another change of the metadata quorum is under way: try again")
-            self._run(AddVoter(voter) if wish.add is not None else RemoveVoter(voter), now, acts)
+            self._step_raft(AddVoter(voter) if wish.add is not None else RemoveVoter(voter), now, acts)
         except KafkaError as error:
             acts.answers.append(Answer(ticket, m.Refused(code=error.code, reason=str(error))))
         else:
             self._change = _Change(ticket, voter, wish.add is not None)
 
-    def _answer_change(self, raft: Raft, acts: Acts) -> None:
+    def _answer_voter_change(self, raft: Raft, acts: Acts) -> None:
         """Answer the request for a change of voters, once the change is committed or has failed."""
         change = self._change
         if change is None:
@@ -563,7 +573,7 @@ class Member:
 
     # Snapshots -------------------------------------------------------------------------------------------------------
 
-    def snapshot(self) -> Snapshot | None:
+    def make_snapshot_if_due(self) -> Snapshot | None:
         """A new snapshot, if one is due. The shell stores it and then sends ``Compacted``.
 
         If the shell cannot store it, the next one is due only after as many entries again.
@@ -571,7 +581,9 @@ class Member:
         raft = self.raft
         if raft is None or self.applied != raft.committed:
             return None
-        due = snapshot_after(len(raft.log.snapshot.data), self.image.partition_count, self._around.snapshot_bytes)
+        due = snapshot_threshold_bytes(
+            len(raft.log.snapshot.data), self.image.partition_count, self._around.snapshot_bytes
+        )
         if self._since_snapshot < due:
             return None
         self._since_snapshot = 0
@@ -583,19 +595,19 @@ class Member:
             # A voter that joined by receiving the log does not know who voted before the first change. A node that
             # received a snapshot without voters could no longer stand for election.
             return None
-        return Snapshot(end, term, raft.log.voters_at(end), self._around.pack_image(self.image.records()))
+        return Snapshot(end, term, raft.log.voters_at(end), self._around.pack_image(self.image.snapshot_records()))
 
-    def _compact(self, snapshot: Snapshot, now: float, acts: Acts) -> None:
+    def _compact_log(self, snapshot: Snapshot, now: float, acts: Acts) -> None:
         """Shorten the log to this snapshot, but keep the last stretch for voters that are a little behind."""
         raft = self.raft
         if raft is None or snapshot.end <= raft.log.snapshot.end:
             return
         tail = snapshot.end if not raft.peers else self._snapshot_before
         self._snapshot_before = snapshot.end
-        self._run(Compact(snapshot.end, snapshot.data, tail), now, acts)
+        self._step_raft(Compact(snapshot.end, snapshot.data, tail), now, acts)
 
 
-def snapshot_after(last_size: int, partitions: int, most: int) -> int:
+def snapshot_threshold_bytes(last_size: int, partitions: int, most: int) -> int:
     """After how many bytes of entries a snapshot is due. Entries stay in memory, so a small cluster keeps few.
 
     A failover rewrites the state of many partitions, so there is room for that about eight times. The rest of a
@@ -604,7 +616,7 @@ def snapshot_after(last_size: int, partitions: int, most: int) -> int:
     return min(most, max(64 * 1024, last_size, min(8 * last_size, 1_500 * partitions)))
 
 
-def lonely_s(settings: RaftSettings) -> float:
+def leaderless_timeout_s(settings: RaftSettings) -> float:
     """After how long without a leader a voter also follows others, like an observer: the time of several elections."""
     return 3 * settings.election_max_s
 
@@ -614,5 +626,5 @@ _TOO_LARGE = m.Refused(
 )
 
 
-def _lost(why: str) -> m.Refused:
+def _unknown_outcome_refusal(why: str) -> m.Refused:
     return m.Refused(code=RequestTimedOutError.code, reason=f"the controller cannot tell whether this was done: {why}")

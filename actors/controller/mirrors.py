@@ -29,8 +29,8 @@ from logeion.wire.mirrors import (
 from ..messages import ChangeMirror, CommitPromotion, StopCopies
 from ..metadata.image import ConfigChanged, MetadataImage, MetadataRecord
 from ..metadata.mirrors import MirrorChanged, MirrorDeleted, MirrorStop
-from ..metadata.security import size_of
-from ..rules.mirrors import check_level, copies_of, mirror_named
+from ..metadata.security import encoded_size
+from ..rules.mirrors import check_feature_level, mirrored_topics, require_mirror
 from ..rules.topic_names import NAME_MAX, check_name
 
 # The limits of all mirrors together. A snapshot must fit into one message of 16 MiB.
@@ -42,33 +42,33 @@ PATTERNS_MAX = 1_000
 REASONS_MAX, REASON_MAX = 2_000, 500
 
 
-def alter(image: MetadataImage, request: ChangeMirror) -> list[MetadataRecord]:
+def alter_mirror(image: MetadataImage, request: ChangeMirror) -> list[MetadataRecord]:
     """The records of this change; none if the mirror is like that already."""
-    check_level(image)
+    check_feature_level(image)
     change = request.change
     lifted: list[MetadataRecord] = []
     match change:
         case Create():
-            after = _created(image, change, request.now_ms)
+            after = _new_mirror_record(image, change, request.now_ms)
         case Alter():
-            after = _altered(_unpromoted(image, change.name), change)
+            after = _altered_mirror_record(_require_unpromoted_mirror(image, change.name), change)
         case Pause():
-            after = replace(_unpromoted(image, change.name), state=PAUSED)
+            after = replace(_require_unpromoted_mirror(image, change.name), state=PAUSED)
         case Resume():
-            after = replace(_unpromoted(image, change.name), state=RUNNING)
+            after = replace(_require_unpromoted_mirror(image, change.name), state=RUNNING)
             # The copier finds each other cause again, but new records or a longer delete.retention.ms hide these.
-            lifted = _lifted(image, change.name, keep=(TRUNCATED, COMPACTED))
+            lifted = _clear_partition_stops(image, change.name, keep=(TRUNCATED, COMPACTED))
         case Delete():
-            mirror_named(image, change.name)
+            require_mirror(image, change.name)
             return [MirrorDeleted(name=change.name)]
         case _:
             assert_never(change)
     if isinstance(change, Create | Alter):
-        _check(image, after)
+        _validate_mirror(image, after)
     return lifted if after == image.mirrors.get(after.definition.name) else [after, *lifted]
 
 
-def _created(image: MetadataImage, change: Create, now_ms: int) -> MirrorChanged:
+def _new_mirror_record(image: MetadataImage, change: Create, now_ms: int) -> MirrorChanged:
     name = change.definition.name
     try:
         check_name(name)
@@ -79,13 +79,13 @@ def _created(image: MetadataImage, change: Create, now_ms: int) -> MirrorChanged
     known = image.mirrors.get(name)
     if known is not None and known.mirror_id != change.mirror_id:
         raise errors.DuplicateResourceError(f"mirror {name!r} already exists: delete it, or choose another name")
-    created_ms = 0 if copies_of(image, name) else now_ms
+    created_ms = 0 if mirrored_topics(image, name) else now_ms
     return known or MirrorChanged(
         mirror_id=change.mirror_id, definition=change.definition, created_ms=created_ms, secrets=change.secrets
     )
 
 
-def _altered(mirror: MirrorChanged, change: Alter) -> MirrorChanged:
+def _altered_mirror_record(mirror: MirrorChanged, change: Alter) -> MirrorChanged:
     before = mirror.definition
     source, secrets = change.access or (before.source, mirror.secrets)
     rate = before.bytes_per_second if change.bytes_per_second is None else change.bytes_per_second
@@ -94,14 +94,14 @@ def _altered(mirror: MirrorChanged, change: Alter) -> MirrorChanged:
     return replace(mirror, definition=after, secrets=secrets)
 
 
-def _unpromoted(image: MetadataImage, name: str) -> MirrorChanged:
-    mirror = mirror_named(image, name)
+def _require_unpromoted_mirror(image: MetadataImage, name: str) -> MirrorChanged:
+    mirror = require_mirror(image, name)
     if mirror.state == PROMOTED:
         raise errors.InvalidRequestError(f"mirror {name!r} is promoted, which is final: it can only be deleted")
     return mirror
 
 
-def _check(image: MetadataImage, mirror: MirrorChanged) -> None:
+def _validate_mirror(image: MetadataImage, mirror: MirrorChanged) -> None:
     definition = mirror.definition
     if not definition.source.bootstrap_servers:
         raise errors.InvalidRequestError("a mirror needs the address of its source")
@@ -117,15 +117,15 @@ def _check(image: MetadataImage, mirror: MirrorChanged) -> None:
             f"a mirror takes up to {PATTERNS_MAX} names or patterns of topics, each of 1 to {NAME_MAX} characters"
         )
     after = image.mirrors | {definition.name: mirror}
-    if len(after) > MIRRORS_MAX or size_of(after) > BYTES_MAX:
+    if len(after) > MIRRORS_MAX or encoded_size(after) > BYTES_MAX:
         raise errors.PolicyViolationError(
             f"a cluster may have {MIRRORS_MAX} mirrors, of {BYTES_MAX} bytes in all with their TLS files: delete one"
         )
 
 
-def stop(image: MetadataImage, request: StopCopies) -> list[MetadataRecord]:
+def record_partition_stops(image: MetadataImage, request: StopCopies) -> list[MetadataRecord]:
     """The records of new stops and of progress. A partition that is no longer the mirror's is left out."""
-    copies = {topic.topic_id for topic in copies_of(image, request.name)}
+    copies = {topic.topic_id for topic in mirrored_topics(image, request.name)}
     records: list[MetadataRecord] = []
     for asked in request.stops:
         if asked.topic_id in copies and (asked.topic_id, asked.partition) not in image.mirror_stops:
@@ -134,8 +134,8 @@ def stop(image: MetadataImage, request: StopCopies) -> list[MetadataRecord]:
     return records
 
 
-def _lifted(image: MetadataImage, name: str, keep: tuple[str, ...] = ()) -> list[MetadataRecord]:
-    copies = {topic.topic_id for topic in copies_of(image, name)}
+def _clear_partition_stops(image: MetadataImage, name: str, keep: tuple[str, ...] = ()) -> list[MetadataRecord]:
+    copies = {topic.topic_id for topic in mirrored_topics(image, name)}
     return [
         MirrorStop(topic_id=topic_id, partition=partition)
         for (topic_id, partition), stopped in image.mirror_stops.items()
@@ -143,9 +143,9 @@ def _lifted(image: MetadataImage, name: str, keep: tuple[str, ...] = ()) -> list
     ]
 
 
-def promote(image: MetadataImage, request: CommitPromotion) -> list[MetadataRecord]:
+def promote_mirror(image: MetadataImage, request: CommitPromotion) -> list[MetadataRecord]:
     """The records that end the mirror, drop its secrets, and make its topics writable."""
-    mirror, copies = mirror_named(image, request.name), copies_of(image, request.name)
+    mirror, copies = require_mirror(image, request.name), mirrored_topics(image, request.name)
     if mirror.mirror_id != request.mirror_id:
         raise errors.PolicyViolationError(f"mirror {request.name!r} was replaced during the check: promote it again")
     if mirror.state == PROMOTED:
@@ -159,10 +159,10 @@ def promote(image: MetadataImage, request: CommitPromotion) -> list[MetadataReco
         if request.checked is not None and request.checked.get(topic.name) != len(topic.partitions):
             raise errors.PolicyViolationError(f"topic {topic.name!r} appeared or grew during the check: promote again")
     unmarked = [ConfigChanged(resource="topic", name=topic.name, key=MARK) for topic in copies]
-    return [replace(mirror, state=PROMOTED, secrets=Secrets()), *unmarked, *_lifted(image, request.name)]
+    return [replace(mirror, state=PROMOTED, secrets=Secrets()), *unmarked, *_clear_partition_stops(image, request.name)]
 
 
-def check_marks(image: MetadataImage, changes: Sequence[MetadataRecord]) -> None:
+def check_mirror_topic_configs(image: MetadataImage, changes: Sequence[MetadataRecord]) -> None:
     """Raises ``InvalidConfigError`` if a topic would become the copy of a mirror that has ended, or of a second one.
 
     A mirror's process may act on old metadata. So only the Controller can keep it from marking after a promotion.

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
-from ..backoff import pause_s
+from ..backoff import backoff_delay_s
 from ..component import Component
 from ..lanes.lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage
 from ..lanes.metadata_lane import MetadataLane
@@ -49,20 +49,20 @@ class Observer(Component):
         self._dial = dial
         self._addresses = addresses
         self._on_committed = on_committed
-        self._follow = partial(MetadataLane, loop, self._dial_next, image=image, applied=applied, origin=origin)
+        self._follow = partial(MetadataLane, loop, self._dial_next_voter, image=image, applied=applied, origin=origin)
         self._lane: MetadataLane | None = None
         # The voters that this round of attempts has left.
         self._left: list[tuple[str, int]] = []
         # Since when the voter has known of no leader; None while it knows one.
         self._leaderless_since: float | None = None
 
-    def want(self, wanted: bool) -> None:
+    def set_following(self, wanted: bool) -> None:
         """Begin to follow a voter, or stop."""
         if wanted and self._lane is None:
             self._left = []
             self._lane = self._follow(
-                take=self._take,
-                on_open=self._opened,
+                take=self._receive_commit,
+                on_open=self._on_lane_opened,
                 first_s=FIRST_RETRY_S,
                 longest_s=LAST_RETRY_S,
                 subscribe_s=SUBSCRIBE_S,
@@ -71,12 +71,12 @@ class Observer(Component):
             lane, self._lane = self._lane, None
             lane.close("this node votes itself")
 
-    async def _dial_next(self, *, on_message: OnMessage | None, on_closed: OnClosed | None) -> Lane:
+    async def _dial_next_voter(self, *, on_message: OnMessage | None, on_closed: OnClosed | None) -> Lane:
         """A lane to the next voter that answers. Raises ``LaneError`` once each of them was tried."""
         self._left = self._left or self._addresses()
         while self._left:
             host, port = self._left.pop(0)
-            timeout_s = pause_s(self._slow_dials + 1, self._silent_s, max(DIAL_MAX_S, self._silent_s))
+            timeout_s = backoff_delay_s(self._slow_dials + 1, self._silent_s, max(DIAL_MAX_S, self._silent_s))
             try:
                 async with asyncio.timeout(timeout_s):
                     return await self._dial(host, port, on_message=on_message, on_closed=on_closed)
@@ -86,11 +86,11 @@ class Observer(Component):
                 continue
         raise LaneError("no voter of the metadata quorum answers")
 
-    def _opened(self, lane: Lane) -> None:
+    def _on_lane_opened(self, lane: Lane) -> None:
         self._leaderless_since, self._subscribed = self.loop.time(), False
-        self.after(PING_S, self._look, lane)
+        self.call_later(PING_S, self._ping_or_leave_voter, lane)
 
-    def _look(self, lane: Lane) -> None:
+    def _ping_or_leave_voter(self, lane: Lane) -> None:
         """Leave a voter that has known of no leader for too long, and ping any other."""
         if lane.closed:
             return
@@ -101,16 +101,16 @@ class Observer(Component):
             lane.call(Ping(), on_reply=partial(self._on_pong, lane), timeout_s=self._silent_s)
         else:
             # A ping would wait behind the first answer, which may be a large snapshot.
-            self.after(PING_S, self._look, lane)
+            self.call_later(PING_S, self._ping_or_leave_voter, lane)
 
     def _on_pong(self, lane: Lane, reply: AnyMessage | LaneError) -> None:
         """A refusal is a sign of life, too: the Controllers of earlier releases refuse pings."""
         if isinstance(reply, LaneTimeout):
             lane.close(f"the voter has not answered for {self._silent_s:.1f} s")
         else:
-            self.after(PING_S, self._look, lane)
+            self.call_later(PING_S, self._ping_or_leave_voter, lane)
 
-    def _take(self, committed: Committed) -> None:
+    def _receive_commit(self, committed: Committed) -> None:
         self._subscribed, self._slow_dials = True, 0
         if committed.leader >= 0:
             self._leaderless_since = None

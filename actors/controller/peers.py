@@ -14,7 +14,7 @@ from typing import Protocol
 
 from ..lanes.errors import NotReached
 from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage
-from ..lanes.lookups import to_node
+from ..lanes.lookups import verify_peer_node
 from ..lanes.pool import LanePool
 from ..messages import Message
 
@@ -63,16 +63,16 @@ class PeerLanes(LanePool[int]):
         elif not caller.congested:
             caller.tell(message)
 
-    def _ended(self, key: int, lane: Lane, reason: str) -> None:
+    def _on_lane_closed(self, key: int, lane: Lane, reason: str) -> None:
         was_in_use = self._lanes.get(key) is lane
-        super()._ended(key, lane, reason)
+        super()._on_lane_closed(key, lane, reason)
         if was_in_use:
             self._on_gone(key, reason)
 
     async def _dial_voter(self, node: int) -> Lane:
         for host, port in self._addresses(node):
             try:
-                lane = to_node(node, await self._dial_port(host, port, on_message=self._on_message))
+                lane = verify_peer_node(node, await self._dial_port(host, port, on_message=self._on_message))
             except (OSError, LaneError):
                 continue
             if not lane.closed:

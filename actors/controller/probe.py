@@ -63,26 +63,26 @@ class Probe(Component):
         self._broken_at: dict[int, float] = {}
         self._closed_by_peer: set[int] = set()
 
-    def broken(self, node: int, *, by_peer: bool = False) -> None:
+    def on_lane_broken(self, node: int, *, by_peer: bool = False) -> None:
         """A lane to or from this node's Controller has closed. ``by_peer``: by a FIN, not by a reset or a timeout."""
         if node not in self._broken_at:
-            self.spawn(self._probe(node))
+            self.spawn(self._probe_until_certain(node))
         self._broken_at[node] = self.loop.time()
         if by_peer:
             self._closed_by_peer.add(node)
 
-    async def _probe(self, node: int) -> None:
+    async def _probe_until_certain(self, node: int) -> None:
         backoff, refused_since = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S), math.inf
         try:
             while True:
                 # Read first: by the time the host answers, the Controller may have restarted and lead a later term.
                 term, asked_at = self._led_by(node), self.loop.time()
-                result = await self._ask(node)
+                result = await self._query_controller_status(node)
                 refused_since = min(refused_since, self.loop.time()) if result == "refused" else math.inf
                 if result == "ended" and term is not None:
                     self._on_ended(node, term)
                 if result != "refused":
-                    if asked_at >= self._broken_at[node] + self._patience_s(node, result):
+                    if asked_at >= self._broken_at[node] + self._retry_window_s(node, result):
                         return
                 elif asked_at >= refused_since + GONE_S:
                     # Also after ``on_killed``: a heartbeat that was still on its way may have undone that verdict.
@@ -91,19 +91,19 @@ class Probe(Component):
                 elif node in self._closed_by_peer and not self._has_lane(node):
                     self._closed_by_peer.remove(node)
                     self._on_killed(node)
-                await asyncio.sleep(backoff.next())
+                await asyncio.sleep(backoff.next_delay_s())
         finally:
             del self._broken_at[node]
             self._closed_by_peer.discard(node)
 
-    def _patience_s(self, node: int, result: Result) -> float:
+    def _retry_window_s(self, node: int, result: Result) -> float:
         """For how long after a lane broke this result is not final."""
         if result != "runs":
             return WATCH_S
         # The end of an open lane starts a new probe.
         return 0.0 if self._has_lane(node) and node not in self._closed_by_peer else DYING_S
 
-    async def _ask(self, node: int) -> Result:
+    async def _query_controller_status(self, node: int) -> Result:
         """Ask this node's host about its Controller."""
         result: Result = "failed"
         for host, port in self._addresses(node):

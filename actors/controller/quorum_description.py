@@ -9,7 +9,7 @@ from .raft.machine import Raft
 from .raft.roles import LONG_AGO, Leader
 
 
-def described(
+def describe_quorum(
     raft: Raft, nodes: Iterable[int], followed: Mapping[int, tuple[int, float]], now: float
 ) -> QuorumDescribed:
     """The answer to ``DescribeQuorum``; ``nodes`` are all registered nodes.

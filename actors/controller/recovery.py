@@ -75,7 +75,7 @@ class Findings(NamedTuple):
     unclean: list[str]
 
 
-def first_voter(reports: Sequence[SurvivorReport]) -> int:
+def choose_first_voter(reports: Sequence[SurvivorReport]) -> int:
     """The survivor with the newest metadata. Raises ``ConfigError``."""
     if len({report.cluster_id for report in reports}) > 1:
         raise ConfigError("the reports are from different clusters")
@@ -87,7 +87,7 @@ def first_voter(reports: Sequence[SurvivorReport]) -> int:
     return -max(ranked)[1]
 
 
-def rewrite(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings:
+def rewrite_image(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings:
     """Change the first voter's image into that of the recovered cluster."""
     copies: dict[Key, dict[int, Copy]] = defaultdict(dict)
     for report in reports:
@@ -96,14 +96,16 @@ def rewrite(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings
     findings = Findings([], [], [], [], [], [])
     # The old quorum may never have committed the last deletions in this image.
     image.deleted.clear()
-    _adopt(image, copies, findings)
+    _adopt_unknown_partitions(image, copies, findings)
     _adopt_tiers(image, copies, findings)
     image.tier_removals.clear()
     # One node's value becomes the cluster's when the lost nodes with a safer value are removed.
     on_a_node = "true" in image.safety_by_node(UNCLEAN).values()
     for topic in image.topics.values():
         # Otherwise the first node to start would lead, even with an empty disk.
-        if image.unclean_election(topic.name) or (on_a_node and UNCLEAN not in image.configs_of("topic", topic.name)):
+        if image.allows_unclean_election(topic.name) or (
+            on_a_node and UNCLEAN not in image.configs_of("topic", topic.name)
+        ):
             findings.unclean.append(topic.name)
             image.apply(ConfigChanged(resource="topic", name=topic.name, key=UNCLEAN, value="false"))
     for state in list(image.partitions()):
@@ -116,21 +118,21 @@ def rewrite(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings
         findings.damaged.extend(f"{name}@{node}" for node, copy in held.items() if copy.failed or copy.damaged)
         # A log without records is never synced, so an in-sync survivor may have no directory. A lost replica may
         # know better, so both stay eligible, and their logs are compared as after any restart (C8).
-        eligible = _best(state, held) if held else in_sync
-        image.apply(_without_leader(state, held, eligible))
-    image.apply_all([brokers.status(image, node, fenced=True, shutting_down=False) for node in image.brokers])
-    image.apply_all(voters.changes(image, [first_voter(reports)]))
+        eligible = _nodes_with_best_log(state, held) if held else in_sync
+        image.apply(_leaderless_partition_state(state, held, eligible))
+    image.apply_all([brokers.status_record(image, node, fenced=True, shutting_down=False) for node in image.brokers])
+    image.apply_all(voters.voter_change_records(image, [choose_first_voter(reports)]))
     image.apply(ProducerIdsReserved(next_id=image.next_producer_id + ID_LEAP))
     return findings
 
 
-def _best(state: PartitionChanged, held: dict[int, Copy]) -> set[int]:
+def _nodes_with_best_log(state: PartitionChanged, held: dict[int, Copy]) -> set[int]:
     """The nodes whose logs win the comparison of an election (docs/internals/replication.md, C8).
 
     A copy outside ISR and ELR takes part, because it may have joined them after the last surviving metadata.
     """
     ends = [LogEnd(node, copy.epoch, copy.start, copy.end) for node, copy in held.items()]
-    compared = comparison.ranks(ends, state.epoch_gap)
+    compared = comparison.rank_by_log_end(ends, state.epoch_gap)
     ranks = {node: (not copy.failed, compared[node], not copy.damaged) for node, copy in held.items()}
     members = [node for node in (*state.isr, *state.elr) if node in held and not held[node].failed]
     if members:
@@ -147,11 +149,11 @@ def _is_outdated(copy: Copy, member: Copy, leader_epoch: int) -> bool:
     """Whether the copy has uncommitted records of an earlier leader where a member of ISR or ELR has other records."""
     if not 0 <= member.epoch < copy.epoch < leader_epoch:
         return False
-    _, shared_end = EpochCache(copy.epochs).end_of(member.epoch, copy.end)
+    _, shared_end = EpochCache(copy.epochs).end_offset_for(member.epoch, copy.end)
     return copy.committed <= shared_end < member.end
 
 
-def _without_leader(state: PartitionChanged, held: dict[int, Copy], eligible: set[int]) -> PartitionChanged:
+def _leaderless_partition_state(state: PartitionChanged, held: dict[int, Copy], eligible: set[int]) -> PartitionChanged:
     """The eligible nodes are the ELR. Every holder is a replica, or it would delete its copy."""
     replicas = list(dict.fromkeys([*state.replicas, *sorted(held)]))
     elr = [node for node in replicas if node in eligible]
@@ -169,7 +171,7 @@ def _without_leader(state: PartitionChanged, held: dict[int, Copy], eligible: se
     )
 
 
-def _adopt(image: MetadataImage, copies: dict[Key, dict[int, Copy]], findings: Findings) -> None:
+def _adopt_unknown_partitions(image: MetadataImage, copies: dict[Key, dict[int, Copy]], findings: Findings) -> None:
     """Add the topics and partitions that are newer than the metadata."""
     for (topic_id, number), held in sorted(copies.items()):
         name = next(iter(held.values())).topic
@@ -179,7 +181,7 @@ def _adopt(image: MetadataImage, copies: dict[Key, dict[int, Copy]], findings: F
                 findings.strays.append(f"{name}-{number}")
                 continue
             image.apply(TopicCreated(topic_id=topic_id, name=name))
-            _keep_all(image, name, findings)
+            _disable_retention(image, name, findings)
         for index in range(len(image.topics[topic_id].partitions), number + 1):
             image.apply(
                 PartitionChanged(
@@ -203,10 +205,10 @@ def _adopt_tiers(image: MetadataImage, copies: dict[Key, dict[int, Copy]], findi
             image.apply(FeatureLevelSet(name=TIERING_VERSION, level=1))
             image.apply(TierStarted(topic_id=topic_id, tier_id=min(tier_ids)))
             image.apply(ConfigChanged(resource="topic", name=name, key=TIERED, value="true"))
-            _keep_all(image, name, findings)
+            _disable_retention(image, name, findings)
 
 
-def _keep_all(image: MetadataImage, name: str, findings: Findings) -> None:
+def _disable_retention(image: MetadataImage, name: str, findings: Findings) -> None:
     """The topic's newest settings are lost, so it must delete nothing until the operator has set them again."""
     if name not in findings.adopted:
         findings.adopted.append(name)

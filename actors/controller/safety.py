@@ -21,25 +21,25 @@ from . import configs, elections
 from .features import UNSAFE_DOWNGRADE
 
 
-def founded(voters: int) -> list[ConfigChanged]:
+def new_cluster_defaults(voters: int) -> list[ConfigChanged]:
     """The defaults of a new cluster."""
-    defaults = safety.defaults_for(voters)
+    defaults = safety.defaults_for_cluster_size(voters)
     return [ConfigChanged(resource=SAFETY, name="", key=key, value=value) for key, value in defaults.items()]
 
 
-def reported(image: MetadataImage, node: int, file: Mapping[str, str]) -> list[MetadataRecord]:
+def record_node_settings(image: MetadataImage, node: int, file: Mapping[str, str]) -> list[MetadataRecord]:
     """Note what this node's file says. An empty ``file`` removes the note. Raises ``InvalidConfigError``."""
-    changes = _changes(image, node, file)
+    changes = _changed_setting_records(image, node, file)
     try:
         for change in changes:
             if change.value:
                 validate(change.key, change.value)
     except errors.ConfigError as error:
         raise errors.InvalidConfigError(f"node {node}: {error}") from error
-    return [*changes, *configs.under_defaults(image, image.defaults_with(changes))] if changes else []
+    return [*changes, *configs.reelect_for_new_defaults(image, image.defaults_with(changes))] if changes else []
 
 
-def _changes(image: MetadataImage, node: int, file: Mapping[str, str]) -> list[ConfigChanged]:
+def _changed_setting_records(image: MetadataImage, node: int, file: Mapping[str, str]) -> list[ConfigChanged]:
     known = image.configs_of(SAFETY, str(node))
     return [
         ConfigChanged(resource=SAFETY, name=str(node), key=key, value=file.get(key))
@@ -48,36 +48,38 @@ def _changes(image: MetadataImage, node: int, file: Mapping[str, str]) -> list[C
     ]
 
 
-def before_level(image: MetadataImage, change: FeatureChange) -> list[MetadataRecord]:
+def prepare_feature_change(image: MetadataImage, change: FeatureChange) -> list[MetadataRecord]:
     """The records that precede this change of a feature. Raises a ``KafkaError`` if the change would be unsafe."""
     if change.name != SAFETY_VERSION or change.level == image.features.get(SAFETY_VERSION, 0):
         return []
     if not change.level:
         if change.upgrade != UNSAFE_DOWNGRADE:
-            _check_files(image)
-        return [*configs.under_defaults(image, image.defaults_with((), shared=False))]
-    known = {int(name) for name in image.configured(SAFETY) if name}
+            _check_node_config_files(image)
+        return [*configs.reelect_for_new_defaults(image, image.defaults_with((), shared=False))]
+    known = {int(name) for name in image.configured_resource_names(SAFETY) if name}
     if unknown := sorted(image.brokers.keys() - known):
         raise errors.FeatureUpdateFailedError(
-            f"{SAFETY_VERSION} needs the settings of {safety.named(unknown)}: start all nodes, then try again"
+            f"{SAFETY_VERSION} needs the settings of {safety.format_nodes(unknown)}: start all nodes, then try again"
         )
     # A Controller of an older release leaves the note of a node that it unregisters.
-    stale = [record for node in sorted(known - image.brokers.keys()) for record in _changes(image, node, {})]
-    return [*stale, *_without_doubtful_elr(image)]
+    stale = [
+        record for node in sorted(known - image.brokers.keys()) for record in _changed_setting_records(image, node, {})
+    ]
+    return [*stale, *_drop_unsafe_elr(image)]
 
 
-def _check_files(image: MetadataImage) -> None:
+def _check_node_config_files(image: MetadataImage) -> None:
     """Raises ``InvalidUpdateVersionError`` if a node would go back to a value that is not the cluster's."""
     for key, adopted in image.safety.items():
         if others := [node for node, value in image.safety_by_node(key).items() if value != adopted.value]:
             command = "" if key == FLUSH else f", or run `logeion cluster config --set {key}={adopted.value}`"
             raise errors.InvalidUpdateVersionError(
-                f"without {SAFETY_VERSION}, {safety.named(others)} would no longer use {key}={adopted.value}: "
+                f"without {SAFETY_VERSION}, {safety.format_nodes(others)} would no longer use {key}={adopted.value}: "
                 f"put it into topics.configs there and restart{command}"
             )
 
 
-def _without_doubtful_elr(image: MetadataImage) -> Iterator[PartitionChanged]:
+def _drop_unsafe_elr(image: MetadataImage) -> Iterator[PartitionChanged]:
     """A leader with a lower ``min.insync.replicas`` than the Controller's may have acknowledged records that the ELR
     lacks. Only the ISR surely has them, or else the last leader."""
     needs = {node: int(value) for node, value in image.safety_by_node(MIN_ISR).items()}
@@ -89,4 +91,4 @@ def _without_doubtful_elr(image: MetadataImage) -> Iterator[PartitionChanged]:
                 continue
             narrowed = replace(state, elr=sure, restarted=tuple(node for node in state.restarted if node in sure))
             rules = elections.Rules(max(needs.values()), unclean=False)
-            yield elections.change(image, narrowed, rules) or elections.bumped(narrowed)
+            yield elections.change_partition(image, narrowed, rules) or elections.bump_partition_epoch(narrowed)

@@ -27,7 +27,7 @@ class Sessions:
 
     def __init__(self, session_s: float) -> None:
         self.session_s = session_s
-        # The slack of this controller's voter (``Voter.slack``). A heartbeat may wait for a CPU at each of two hops.
+        # The slack of this controller's voter (``Voter.timeout_slack_s``). A heartbeat may wait for a CPU at each of two hops.
         self.slack_s: float = 0.0
         self._heard: dict[int, float] = {}
         self._gone: set[int] = set()
@@ -37,7 +37,7 @@ class Sessions:
         # The nodes that have started again, and whose registration is put off.
         self.returning: set[int] = set()
 
-    def begin(self, nodes: Iterable[int], now: float, silent: int | None = None) -> None:
+    def start_all(self, nodes: Iterable[int], now: float, silent: int | None = None) -> None:
         """Begin to lead: every node gets a whole session, but the node of the ``silent`` old leader only half of one.
 
         For that half its gateways may still rely on an answer of the old leader (docs/internals/replication.md, G6).
@@ -47,45 +47,45 @@ class Sessions:
         self.returning.clear()
         self._looked = now
 
-    def registered(self, node: int, now: float) -> None:
+    def on_node_registered(self, node: int, now: float) -> None:
         """The node has registered: what its heartbeats were like before counts no more."""
         self._pauses.pop(node, None)
         self.returning.discard(node)
         self._heard[node] = max(now, self._heard.get(node, now))
         self._gone.discard(node)
 
-    def heard(self, node: int, now: float) -> None:
+    def on_heartbeat(self, node: int, now: float) -> None:
         """A heartbeat."""
         before = self._heard.get(node, now)
-        pause = min(now - before, GROWTH * self._session(node) / PATIENCE)
+        pause = min(now - before, GROWTH * self._session_timeout_s(node) / PATIENCE)
         self._pauses[node] = max(pause, FADE * self._pauses.get(node, 0.0))
         self._heard[node] = max(now, before)
         self._gone.discard(node)
 
-    def _session(self, node: int) -> float:
+    def _session_timeout_s(self, node: int) -> float:
         """How long this node may be silent."""
         needed_s = max(self.session_s + 2 * self.slack_s, PATIENCE * self._pauses.get(node, 0.0))
         return max(self.session_s, min(LONGEST_S, needed_s))
 
-    def gone(self, node: int) -> None:
+    def end_session(self, node: int) -> None:
         """End this node's session at once: its host says that the node does not run."""
         self._gone.add(node)
 
-    def alive(self, node: int, now: float) -> bool:
+    def is_alive(self, node: int, now: float) -> bool:
         """Whether this node was heard of within a session."""
         heard = self._heard.get(node)
-        return heard is not None and now - heard < self._session(node)
+        return heard is not None and now - heard < self._session_timeout_s(node)
 
-    def lapsed(self, nodes: Collection[int], now: float) -> list[int]:
+    def find_expired_nodes(self, nodes: Collection[int], now: float) -> list[int]:
         """Those of these nodes whose session has ended; to be called at every ``deadline``."""
-        self._forgive(now)
+        self._extend_after_own_stall(now)
         gone = [node for node in nodes if node in self._gone]
         silent = {node: now - self._heard.setdefault(node, now) for node in nodes if node not in self._gone}
-        due = [node for node, silence in silent.items() if silence >= self._session(node)]
+        due = [node for node, silence in silent.items() if silence >= self._session_timeout_s(node)]
         # Nodes that fail together do not all fall silent at the same moment, so half a session of silence counts here.
         together = sum(silence >= self.session_s / 2 for silence in silent.values())
         if due and together >= 2 and together > MANY * len(silent):
-            due = [node for node in due if silent[node] >= 2 * self._session(node)]
+            due = [node for node in due if silent[node] >= 2 * self._session_timeout_s(node)]
         return gone + due
 
     def deadline(self, nodes: Iterable[int], now: float) -> float:
@@ -96,7 +96,7 @@ class Sessions:
         looked = self._looked
         look = (now if looked is None else looked) + self.session_s / 4
         for node in nodes:
-            heard, session_s = self._heard.get(node, now), self._session(node)
+            heard, session_s = self._heard.get(node, now), self._session_timeout_s(node)
             due = heard + session_s
             if looked is not None and due <= looked:
                 # The node was silent at the last look, and perhaps got one session more.
@@ -107,7 +107,7 @@ class Sessions:
                 look = due
         return look
 
-    def _forgive(self, now: float) -> None:
+    def _extend_after_own_stall(self, now: float) -> None:
         late = 0.0 if self._looked is None else now - self._looked - self.session_s / 4
         if late > self.session_s / 4:
             for node in self._heard:

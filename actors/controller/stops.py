@@ -20,9 +20,9 @@ class Stops:
         # When each registration, a node and its broker epoch, has first asked.
         self._asked: dict[tuple[int, int], float] = {}
 
-    def ask(self, image: MetadataImage, node: int, now: float) -> list[int]:
+    def request_stop(self, image: MetadataImage, node: int, now: float) -> list[int]:
         """This eligible node asks to stop. Returns the nodes that leave now: none, or all that have asked."""
-        running = {(other, broker.broker_epoch) for other, broker in image.brokers.items() if image.eligible(other)}
+        running = {(other, broker.broker_epoch) for other, broker in image.brokers.items() if image.is_eligible(other)}
         asked = self._asked = {key: since for key, since in self._asked.items() if key in running}
         asked.setdefault((node, image.brokers[node].broker_epoch), now)
         due = min(max(asked.values()) + self._together_s, min(asked.values()) + WAITS_MAX * self._together_s)
@@ -31,6 +31,6 @@ class Stops:
         self._asked = {}
         return sorted(other for other, _ in asked)
 
-    def withdraw(self, node: int, broker_epoch: int) -> None:
+    def withdraw_stop_request(self, node: int, broker_epoch: int) -> None:
         """This node does not ask to stop."""
         self._asked.pop((node, broker_epoch), None)

@@ -19,15 +19,15 @@ import msgspec
 from logeion.log.checks.survey import Hole, Survey
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
-from logeion.log.disk.store import DamageError, Store, is_full
+from logeion.log.disk.store import DamageError, Store, is_disk_full
 from logeion.log.formats import names
 from logeion.log.log import Log
 from logeion.wire.errors import CorruptMessageError, StorageError
 
 from ..messages.quorum import Entry, Snapshot, VoterId
-from .entries import BYTES_MAX, as_batch, as_file, entries_in, from_file
+from .entries import BYTES_MAX, decode_snapshot_file, encode_snapshot_file, entry_to_batch, iter_entries
 from .raft.effects import AppendLog, SaveSnapshot, SaveVote, TruncateLog, Write
-from .raft.log import continued
+from .raft.log import entries_matching_snapshot
 from .raft.state import Stored
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -67,7 +67,7 @@ class QuorumState(msgspec.Struct, frozen=True, kw_only=True):
     version: int = 0
 
 
-def doubt_vote(directory: Path, files: Files | None = None) -> None:
+def mark_vote_untrusted(directory: Path, files: Files | None = None) -> None:
     """Note that the log is about to be cut by hand: this voter's vote counts again only once it has received the log
     anew.
 
@@ -92,7 +92,7 @@ def doubt_vote(directory: Path, files: Files | None = None) -> None:
             state, blank=True, new_disk=False, cut_voters=tuple(sorted(voters)), cut_voters_end=end
         )
         store.replace(names.QUORUM_STATE, msgspec.json.encode(state) + b"\n", durable=True)
-        store.sync_names()
+        store.sync_directory()
     finally:
         store.files.close(lock)
 
@@ -110,16 +110,16 @@ def _newest_voters(store: Store, first: tuple[VoterId, ...]) -> tuple[int, set[V
         content = store.read(file.name, BYTES_MAX) or b""
         with contextlib.suppress(CorruptMessageError):
             if snapshot is None:
-                for entry in entries_in(content):
+                for entry in iter_entries(content):
                     if entry.voters is not None:
                         sets[entry.end] = entry.voters
             else:
-                sets[int(snapshot[1])] = from_file(content)[0] or first
+                sets[int(snapshot[1])] = decode_snapshot_file(content)[0] or first
     newest = sorted(sets)[-2:]
     return newest[-1], {voter for end in newest for voter in sets[end]}
 
 
-def _without_cut(state: QuorumState) -> QuorumState:
+def _without_cut_voters(state: QuorumState) -> QuorumState:
     """The state once the voters that a cut log had named need not be known any more."""
     return msgspec.structs.replace(state, cut_voters=(), cut_voters_end=0)
 
@@ -165,9 +165,9 @@ class VoterStorage:
 
         Raises ``StorageError``.
         """
-        self._refuse_damage()
+        self._raise_if_damaged()
         log = self._log = Log.open(self.directory, _CONFIG, files=self._files, now_ms=self._now_ms(), topic_id=TOPIC_ID)
-        self._keep_private()
+        self._restrict_permissions()
         state = self._read_state()
         if state is not None:
             self._voters = state.voters
@@ -188,7 +188,7 @@ class VoterStorage:
                 "restore the snapshot from a backup",
                 self.directory,
             )
-        if (entries and not continued(snapshot, entries)) or log.end_offset < snapshot.end:
+        if (entries and not entries_matching_snapshot(snapshot, entries)) or log.end_offset < snapshot.end:
             # A snapshot of another history was installed, and the crash came before the log was cut.
             log.reset(snapshot.end)
             entries = []
@@ -209,30 +209,30 @@ class VoterStorage:
         if snapshot.end >= state.cut_voters_end or any(
             entry.end == state.cut_voters_end and entry.voters is not None for entry in entries
         ):
-            state = _without_cut(state)
+            state = _without_cut_voters(state)
         self._state = state
         term, voted_for = (known, None) if known > state.term else (state.term, state.voted_for)
         first = self._voters if state.blank and state.new_disk else ()
         return Stored(term, voted_for, snapshot, entries, state.blank, state.cut_voters, first)
 
-    def _keep_private(self) -> None:
+    def _restrict_permissions(self) -> None:
         """The log has mirrors' passwords. The group keeps its permissions: a container may return as another user."""
         try:
-            self._files.exclude_others(str(self.directory))
+            self._files.remove_world_permissions(str(self.directory))
         except OSError as error:
             log.warning("other users may read the secrets in %s: chmod o= failed: %s", self.directory, error.strerror)
 
-    def _refuse_damage(self) -> None:
+    def _raise_if_damaged(self) -> None:
         """Recovery does not see a wrong term or a lost end. With either, this voter could elect a wrong leader."""
         store = Store(self._files, str(self.directory))
         if not self.exists or self._files.exists(store.path(names.FAILED)):
             return
         survey = Survey(store, _CONFIG)
-        for found in survey.walk(survey.start):
+        for found in survey.walk_batches_and_holes(survey.start):
             if isinstance(found, Hole) and (found.start < survey.certain or found.epoch is not None):
-                raise DamageError(store.path(str(found)), store.path(names.stem(found.segment) + names.LOG))
+                raise DamageError(store.path(str(found)), store.path(names.segment_stem(found.segment) + names.LOG))
 
-    def carry_out(self, writes: Sequence[Write]) -> None:
+    def apply_writes(self, writes: Sequence[Write]) -> None:
         """Carry out these writes in their order. All of them are durable on return. Raises ``StorageError``."""
         for write in writes:
             match write:
@@ -240,22 +240,22 @@ class VoterStorage:
                     state = msgspec.structs.replace(
                         self._state, term=write.term, voted_for=write.voted_for, blank=write.blank
                     )
-                    self._state = state if write.blank else _without_cut(state)
+                    self._state = state if write.blank else _without_cut_voters(state)
                     self._save_state(self._state)
                 case SaveSnapshot():
                     self.store_snapshot(write.snapshot)
-                    self._cut(write)
+                    self._delete_before_snapshot(write)
                 case TruncateLog():
                     self.log.truncate(write.end)
                 case AppendLog():
-                    view = b"".join(map(as_batch, write.entries))
+                    view = b"".join(map(entry_to_batch, write.entries))
                     self.log.append_fetched(view, now_ms=self._now_ms())
                     assert self.log.end_offset == write.entries[-1].end
                 case _:
                     assert_never(write)
         self.log.sync()
         # This log keeps no current high watermark. So only the synced end tells damage from an unfinished write.
-        self.log.durability.raise_saved_end()
+        self.log.durability.advance_saved_synced_end()
 
     def store_snapshot(self, snapshot: Snapshot) -> None:
         """Write the snapshot's file durably, if it is not there yet. Raises ``StorageError``; the log is as before."""
@@ -263,7 +263,7 @@ class VoterStorage:
             return
         path = self.directory / f"{snapshot.end:020d}-{snapshot.term:010d}.checkpoint"
         try:
-            self._files.replace_file(str(path), as_file(snapshot.voters, snapshot.data), durable=True)
+            self._files.replace_file(str(path), encode_snapshot_file(snapshot.voters, snapshot.data), durable=True)
             self._files.sync_dir(str(self.directory))
         except OSError as error:
             raise StorageError(f"{path}: cannot write the snapshot: {error.strerror}", path) from error
@@ -279,7 +279,7 @@ class VoterStorage:
         # The rename is durable with the step's sync, like the rest of the step.
         self.log.store.replace(names.QUORUM_STATE, msgspec.json.encode(state) + b"\n", durable=True)
 
-    def _cut(self, write: SaveSnapshot) -> None:
+    def _delete_before_snapshot(self, write: SaveSnapshot) -> None:
         """Delete the entries and the older snapshots that this snapshot replaces."""
         if write.reset:
             self.log.reset(write.snapshot.end)
@@ -289,11 +289,11 @@ class VoterStorage:
                 self.log.advance_high_watermark(write.start)
                 self.log.delete_before(write.start)
             except StorageError as error:
-                if not is_full(error) or self.log.failed is not None:
+                if not is_disk_full(error) or self.log.fatal_error is not None:
                     raise
                 log.warning("the metadata log stays longer than it should: %s", error)
         self.log.apply_retention(self._now_ms())
-        for end, term, path in self._snapshots():
+        for end, term, path in self._list_snapshots():
             if (end, term) != (write.snapshot.end, write.snapshot.term):
                 self._files.unlink(str(path))
 
@@ -305,9 +305,9 @@ class VoterStorage:
         log = self.log
         entries: list[Entry] = []
         for base, segment in log.segments.items():
-            path = self.directory / (names.stem(base) + names.LOG)
+            path = self.directory / (names.segment_stem(base) + names.LOG)
             try:
-                found = list(entries_in(self._read(path)[: segment.size]))
+                found = list(iter_entries(self._read_file(path)[: segment.size]))
             except CorruptMessageError as error:
                 raise StorageError(f"{path}: {error}", path) from error
             entries += [entry for entry in found if entry.offset >= log.start_offset]
@@ -321,18 +321,18 @@ class VoterStorage:
         return entries
 
     def _newest_snapshot(self) -> Snapshot:
-        found = self._snapshots()
+        found = self._list_snapshots()
         if not found:
             return Snapshot(0, 0, self._voters)
         end, term, path = found[-1]
         try:
-            voters, data = from_file(self._read(path))
+            voters, data = decode_snapshot_file(self._read_file(path))
         except CorruptMessageError as error:
             raise StorageError(f"{path}: {error}", path) from error
         self._saved = (end, term)
         return Snapshot(end, term, self._voters if voters is None else voters, data)
 
-    def _snapshots(self) -> list[tuple[int, int, Path]]:
+    def _list_snapshots(self) -> list[tuple[int, int, Path]]:
         found = []
         for entry in self._files.list(str(self.directory)):
             match = _SNAPSHOT.fullmatch(entry.name)
@@ -340,7 +340,7 @@ class VoterStorage:
                 found.append((int(match[1]), int(match[2]), self.directory / entry.name))
         return sorted(found)
 
-    def _read(self, path: Path) -> bytes:
+    def _read_file(self, path: Path) -> bytes:
         try:
             return self._files.read_file(str(path), BYTES_MAX)
         except OSError as error:

@@ -48,10 +48,10 @@ class Subscribers:
         self._end = 0
         self._leader = -1
 
-    def committed(self, commit: Commit) -> None:
+    def publish_commit(self, commit: Commit) -> None:
         """Keep this commit and send it to all subscribers, unless it was known before the disk was full."""
         if commit.next_offset <= self._end:
-            self._answer_early()
+            self._retry_waiting_subscribers()
             return
         if commit.snapshot:
             self._recent.clear()
@@ -60,23 +60,25 @@ class Subscribers:
         else:
             if commit.offset < self._end:
                 commit = Commit(self._end, commit.records[self._end - commit.offset :], commit.next_offset)
-            self._remember(commit)
-        self._tell(self._message(commit))
-        self._answer_early()
+            self._cache_commit(commit)
+        self._broadcast(self._commit_message(commit))
+        self._retry_waiting_subscribers()
 
-    def leads(self, leader: int) -> None:
+    def announce_leader(self, leader: int) -> None:
         """Tell all subscribers which node leads the quorum (-1: unknown), if that has changed."""
         if leader != self._leader:
             self._leader = leader
-            self._tell(self._message(Commit(self._end, [], self._end)))
+            self._broadcast(self._commit_message(Commit(self._end, [], self._end)))
         if self._early:
-            self._answer_early()
+            self._retry_waiting_subscribers()
 
     def report_lost_lane(self) -> None:
         """Tell the subscribers that a lane to another Controller has closed."""
-        self._tell(Committed(offset=self._end, next_offset=self._end, records=[], leader=self._leader, lane_lost=True))
+        self._broadcast(
+            Committed(offset=self._end, next_offset=self._end, records=[], leader=self._leader, lane_lost=True)
+        )
 
-    def _message(self, commit: Commit, known_end: int = -1) -> Committed:
+    def _commit_message(self, commit: Commit, known_end: int = -1) -> Committed:
         return Committed(
             offset=commit.offset,
             next_offset=commit.next_offset,
@@ -86,18 +88,18 @@ class Subscribers:
             known_end=known_end,
         )
 
-    def _tell(self, message: Committed) -> None:
+    def _broadcast(self, message: Committed) -> None:
         for lane in list(self._lanes):
             if lane.congested:
                 # A subscriber that does not read its lane dials again once it does, and asks for what it lacks.
                 lane.close("the follower of the metadata log does not keep up")
             else:
-                lane.tell(self._fitted(lane, message))
+                lane.tell(self._pack_if_supported(lane, message))
 
-    def _fitted(self, lane: Lane, message: Committed) -> Committed:
+    def _pack_if_supported(self, lane: Lane, message: Committed) -> Committed:
         return pack_records(message) if lane in self._packing else message
 
-    def _remember(self, commit: Commit) -> None:
+    def _cache_commit(self, commit: Commit) -> None:
         self._recent.append(commit)
         self._kept += len(commit.records) + 1
         self._end = commit.next_offset
@@ -119,10 +121,10 @@ class Subscribers:
         if self._applied() != self._end or from_offset > self._end:
             self._early[lane] = (request, from_offset)
             return False
-        self._answer(lane, request, from_offset)
+        self._send_backlog(lane, request, from_offset)
         return True
 
-    def explain(self, lane: Lane) -> None:
+    def log_wait_reason(self, lane: Lane) -> None:
         """Log why this subscriber is still waiting."""
         early = self._early.get(lane)
         if early is None:
@@ -146,21 +148,23 @@ class Subscribers:
                 self._end,
             )
 
-    def _answer_early(self) -> None:
+    def _retry_waiting_subscribers(self) -> None:
         for lane, (request, from_offset) in list(self._early.items()):
             del self._early[lane]
             self.subscribe(lane, request, from_offset)
 
-    def _answer(self, lane: Lane, request: int, from_offset: int) -> None:
+    def _send_backlog(self, lane: Lane, request: int, from_offset: int) -> None:
         oldest = self._recent[0].offset if self._recent else self._end
         self._lanes[lane] = None
         recent = oldest <= from_offset <= self._end
-        first, *more = self._since(from_offset) if recent else [Commit(0, self._image(), self._end, snapshot=True)]
-        lane.reply(request, self._fitted(lane, self._message(first, known_end=self._end)))
+        first, *more = (
+            self._commits_since(from_offset) if recent else [Commit(0, self._image(), self._end, snapshot=True)]
+        )
+        lane.reply(request, self._pack_if_supported(lane, self._commit_message(first, known_end=self._end)))
         for commit in more:
-            lane.tell(self._fitted(lane, self._message(commit)))
+            lane.tell(self._pack_if_supported(lane, self._commit_message(commit)))
 
-    def _since(self, from_offset: int) -> list[Commit]:
+    def _commits_since(self, from_offset: int) -> list[Commit]:
         """The recent commits from this offset on, at least one; merged where each record's offset stays clear."""
         found = [Commit(from_offset, [], from_offset)]
         for commit in self._recent:
@@ -174,7 +178,7 @@ class Subscribers:
                 found.append(Commit(last.next_offset, records, commit.next_offset))
         return found
 
-    def gone(self, lane: Lane) -> None:
+    def unsubscribe(self, lane: Lane) -> None:
         """Forget a subscriber whose lane has closed."""
         self._lanes.pop(lane, None)
         self._early.pop(lane, None)

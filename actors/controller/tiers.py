@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from logeion.log.config import NO_COPIES, SAME_AS_TOTAL, TIERED, TOPIC_CONFIGS, is_on
+from logeion.log.config import NO_COPIES, SAME_AS_TOTAL, TIERED, TOPIC_CONFIGS, is_true
 from logeion.wire.errors import InvalidConfigError
 
-from ..metadata.features import without_store
+from ..metadata.features import nodes_without_object_store
 from ..metadata.image import ConfigChanged, MetadataImage, MetadataRecord, Topic
 from ..metadata.tiers import TierEnded, TierRemoved, TierStarted
 
@@ -22,7 +22,7 @@ _CHECKED = frozenset((TIERED, POLICY, NO_COPIES, *RETENTIONS, *RETENTIONS.values
 REMOVALS_MAX = 5_000
 
 
-def switched(
+def tiering_switch_records(
     image: MetadataImage, topic_id: str, changes: Sequence[MetadataRecord], new_id: Callable[[], str]
 ) -> list[MetadataRecord]:
     """The record that starts or ends a tier id with these changes of one topic, if any. The topic may be new."""
@@ -33,23 +33,23 @@ def switched(
     topic = image.topic_by_id(topic_id)
     before = image.configs_of("topic", topic.name) if topic is not None else {}
     own = {key: value for key, value in {**before, **changed}.items() if value is not None}
-    if is_on(own.get(TIERED)):
+    if is_true(own.get(TIERED)):
         _check_settings({**image.defaults, **own})
         if topic_id in image.tiers:
             return []
-        _check_cluster(image)
+        _check_nodes_have_store(image)
         return [TierStarted(topic_id=topic_id, tier_id=new_id())]
     if topic is None or topic_id not in image.tiers:
         return []
-    if not is_on(own.get(MAY_DELETE)):
+    if not is_true(own.get(MAY_DELETE)):
         raise InvalidConfigError(
             f"switching {TIERED} off deletes the remote records of {topic.name!r}: set {MAY_DELETE}=true on the topic "
             f"to confirm it, or set {NO_COPIES}=true to keep them and stop the uploads"
         )
-    return ended(image, topic)
+    return tier_ended_records(image, topic)
 
 
-def ended(image: MetadataImage, topic: Topic) -> list[MetadataRecord]:
+def tier_ended_records(image: MetadataImage, topic: Topic) -> list[MetadataRecord]:
     """The pending removal of this topic's objects; none if it is not tiered."""
     tier_id = image.tier_id(topic.topic_id)
     if not tier_id:
@@ -57,7 +57,7 @@ def ended(image: MetadataImage, topic: Topic) -> list[MetadataRecord]:
     return [TierEnded(topic_id=topic.topic_id, tier_id=tier_id, name=topic.name)]
 
 
-def removed(image: MetadataImage, tier_id: str) -> list[MetadataRecord]:
+def tier_removed_records(image: MetadataImage, tier_id: str) -> list[MetadataRecord]:
     """The record that ends this removal; none if it is not pending."""
     return [TierRemoved(tier_id=tier_id)] if tier_id in image.tier_removals else []
 
@@ -70,8 +70,8 @@ def check_defaults(image: MetadataImage, changes: Sequence[ConfigChanged]) -> No
                 raise InvalidConfigError(f"the tiered topic {name!r} cannot be compacted: set its {POLICY} first")
 
 
-def _check_cluster(image: MetadataImage) -> None:
-    if lacking := without_store(image):
+def _check_nodes_have_store(image: MetadataImage) -> None:
+    if lacking := nodes_without_object_store(image):
         raise InvalidConfigError(
             f"{TIERED}=true needs a store on every node: set tiering.url on node {lacking[0]}, and restart it"
         )
@@ -93,7 +93,7 @@ def _check_settings(configs: Mapping[str, str]) -> None:
             raise InvalidConfigError(
                 f"{local_key}={local} keeps more than {total_key}={total}, which counts both tiers: change one of them"
             )
-        if is_on(configs.get(NO_COPIES)):
+        if is_true(configs.get(NO_COPIES)):
             raise InvalidConfigError(
                 f"with {NO_COPIES}=true no further segment can leave the disk early: set {local_key}={SAME_AS_TOTAL}"
             )

@@ -33,8 +33,8 @@ from ..rules.topic_names import INTERNAL_TOPICS, REPLICAS, check_name
 from ..settings.group_settings import group_ranges
 from ..settings.sections import GroupsSection
 from . import features, mirrors, tiers
-from .configs import GroupLimits, checked
-from .placement import place
+from .configs import GroupLimits, validate_new_topic_configs
+from .placement import place_replicas
 
 # Programs match the words of Kafka's common errors. So the messages with a capital letter keep Kafka's spelling.
 NOT_HOSTED = "This server does not host this topic-partition."
@@ -55,12 +55,12 @@ class Defaults(msgspec.Struct, frozen=True, kw_only=True):
     groups: GroupLimits = msgspec.field(default_factory=lambda: group_ranges(GroupsSection()))
 
 
-def _check_free(image: MetadataImage, name: str, internal: bool, ignores_case: bool) -> None:
+def _check_name_available(image: MetadataImage, name: str, internal: bool, ignores_case: bool) -> None:
     if name in INTERNAL_TOPICS and not internal:
         raise InvalidTopicError(f"{name} is internal: the cluster creates it when it is needed")
     if image.topic(name) is not None:
         raise TopicAlreadyExistsError(f"Topic {name!r} already exists.")
-    same = image.same_in_metrics(name)
+    same = image.colliding_topic_name(name)
     if same is not None:
         raise InvalidTopicError(f"Topic {name!r} collides with existing topic: {same}")
     for topic in image.topics.values() if ignores_case else ():
@@ -70,7 +70,7 @@ def _check_free(image: MetadataImage, name: str, internal: bool, ignores_case: b
             )
 
 
-def create(
+def create_topic(
     image: MetadataImage, defaults: Defaults, wanted: TopicToCreate, internal: bool, new_id: Callable[[], str]
 ) -> list[MetadataRecord]:
     """The records of a new topic: itself, its configuration, its partitions (all in leader epoch 0).
@@ -79,43 +79,43 @@ def create(
     and the configured default may use it. Nodes that are away now count, too: the factor never grows later.
     """
     check_name(wanted.name)
-    _check_free(image, wanted.name, internal, defaults.ignores_case)
-    configs = checked(image, wanted.configs)
+    _check_name_available(image, wanted.name, internal, defaults.ignores_case)
+    configs = validate_new_topic_configs(image, wanted.configs)
     if wanted.assignments:
-        replicas = _checked_assignments(image, wanted.assignments)
-        _check_room(image, defaults, len(replicas))
+        replicas = _validate_assignments(image, wanted.assignments)
+        _check_partition_limit(image, defaults, len(replicas))
     else:
         partitions = defaults.partitions if wanted.partitions == -1 else wanted.partitions
         if partitions < 1:
             raise InvalidPartitionsError("Number of partitions was set to an invalid non-positive value.")
-        _check_room(image, defaults, partitions)
-        factor = _factor(defaults, wanted, internal)
-        replicas = _place(image, partitions, min(REPLICAS, len(image.brokers)) if factor is None else factor)
+        _check_partition_limit(image, defaults, partitions)
+        factor = _replication_factor(defaults, wanted, internal)
+        replicas = _place_replicas(image, partitions, min(REPLICAS, len(image.brokers)) if factor is None else factor)
     topic_id = new_id()
     set_on_it = [
         ConfigChanged(resource="topic", name=wanted.name, key=key, value=value) for key, value in configs.items()
     ]
-    records: list[MetadataRecord] = [*features.needed_by(image, set_on_it)]
-    mirrors.check_marks(image, set_on_it)
+    records: list[MetadataRecord] = [*features.required_feature_records(image, set_on_it)]
+    mirrors.check_mirror_topic_configs(image, set_on_it)
     records += [TopicCreated(topic_id=topic_id, name=wanted.name, internal=internal), *set_on_it]
-    records += tiers.switched(image, topic_id, set_on_it, new_id)
-    return records + _new_partitions(image, topic_id, 0, replicas)
+    records += tiers.tiering_switch_records(image, topic_id, set_on_it, new_id)
+    return records + _new_partition_records(image, topic_id, 0, replicas)
 
 
-def too_early(image: MetadataImage, defaults: Defaults, wanted: TopicToCreate, internal: bool) -> bool:
+def needs_more_nodes(image: MetadataImage, defaults: Defaults, wanted: TopicToCreate, internal: bool) -> bool:
     """Whether this topic would have fewer replicas than once all voters have registered."""
     few = len(image.brokers) < min(REPLICAS, defaults.voters)
-    automatic = not wanted.assignments and _factor(defaults, wanted, internal) is None
+    automatic = not wanted.assignments and _replication_factor(defaults, wanted, internal) is None
     return few and automatic and image.topic(wanted.name) is None
 
 
-def _factor(defaults: Defaults, wanted: TopicToCreate, internal: bool) -> int | None:
+def _replication_factor(defaults: Defaults, wanted: TopicToCreate, internal: bool) -> int | None:
     """The replication factor, None if it depends on how many nodes there are."""
     factor = defaults.replication_factor if wanted.replication_factor == -1 else wanted.replication_factor
     return None if factor == 0 and (internal or wanted.replication_factor == -1) else factor
 
 
-def delete(image: MetadataImage, name: str, topic_id: str) -> list[MetadataRecord]:
+def delete_topic(image: MetadataImage, name: str, topic_id: str) -> list[MetadataRecord]:
     """The records that delete this topic, found by name, or by id if the name is empty."""
     topic = image.topic(name) if name else image.topic_by_id(topic_id)
     if topic is None:
@@ -124,10 +124,10 @@ def delete(image: MetadataImage, name: str, topic_id: str) -> list[MetadataRecor
         raise UnknownTopicIdError(f"there is no topic with id {topic_id}")
     if topic.internal:
         raise InvalidTopicError(f"{topic.name} is internal: its records are the cluster's own, it cannot be deleted")
-    return [TopicDeleted(topic_id=topic.topic_id), *tiers.ended(image, topic)]
+    return [TopicDeleted(topic_id=topic.topic_id), *tiers.tier_ended_records(image, topic)]
 
 
-def grow(image: MetadataImage, defaults: Defaults, wanted: GrowTopic) -> list[MetadataRecord]:
+def add_partitions(image: MetadataImage, defaults: Defaults, wanted: GrowTopic) -> list[MetadataRecord]:
     """The records of the partitions above those that exist; the replication factor is that of partition 0."""
     topic = image.topic(wanted.name)
     if topic is None:
@@ -142,20 +142,20 @@ def grow(image: MetadataImage, defaults: Defaults, wanted: GrowTopic) -> list[Me
             f"The topic {topic.name} currently has {present} partition(s); {wanted.count} would not be an increase."
         )
     added = wanted.count - present
-    _check_room(image, defaults, added)
+    _check_partition_limit(image, defaults, added)
     if wanted.assignments is not None:
         if len(wanted.assignments) != added:
             raise InvalidReplicaAssignmentError(
                 f"{len(wanted.assignments)} assignments for {added} new partitions of {topic.name!r}"
             )
-        replicas = _checked_assignments(image, dict(enumerate(wanted.assignments)))
+        replicas = _validate_assignments(image, dict(enumerate(wanted.assignments)))
     else:
         first = topic.partitions[0]
-        replicas = _place(image, added, len(first.replicas) - len(first.removing))
-    return _new_partitions(image, topic.topic_id, present, replicas)
+        replicas = _place_replicas(image, added, len(first.replicas) - len(first.removing))
+    return _new_partition_records(image, topic.topic_id, present, replicas)
 
 
-def _checked_assignments(image: MetadataImage, assignments: Mapping[int, Sequence[int]]) -> list[list[int]]:
+def _validate_assignments(image: MetadataImage, assignments: Mapping[int, Sequence[int]]) -> list[list[int]]:
     """The replicas by partition, from 0 without a gap, all of one replication factor and on registered brokers."""
     if sorted(assignments) != list(range(len(assignments))):
         raise InvalidReplicaAssignmentError("the assigned partitions must be numbered from 0 without a gap")
@@ -176,25 +176,27 @@ def _checked_assignments(image: MetadataImage, assignments: Mapping[int, Sequenc
 
 def check_not_cordoned(image: MetadataImage, nodes: Sequence[int], where: str) -> None:
     """Raises ``InvalidReplicaAssignmentError`` if one of these nodes takes no new replicas."""
-    for node in filter(image.cordoned, nodes):
-        raise InvalidReplicaAssignmentError(f"{where}: {_drained(node)}")
+    for node in filter(image.is_cordoned, nodes):
+        raise InvalidReplicaAssignmentError(f"{where}: {_format_drained_error(node)}")
 
 
-def _drained(node: int) -> str:
+def _format_drained_error(node: int) -> str:
     return f"broker {node} is drained, and takes no new replicas until `logeion cluster undrain {node}`"
 
 
-def _place(image: MetadataImage, partitions: int, factor: int) -> list[list[int]]:
+def _place_replicas(image: MetadataImage, partitions: int, factor: int) -> list[list[int]]:
     """Replicas on live nodes, and on others only if the factor needs them (they follow once they are back)."""
-    _check_factor(image, factor)
-    takers = [node for node in image.brokers if not image.cordoned(node)]
-    live = [node for node in takers if image.eligible(node)]
+    _check_replication_factor(image, factor)
+    takers = [node for node in image.brokers if not image.is_cordoned(node)]
+    live = [node for node in takers if image.is_eligible(node)]
     if factor > len(takers) or not live:
         drained = min(image.brokers.keys() - set(takers))
-        raise InvalidReplicationFactorError(f"too few brokers for replication factor {factor}: {_drained(drained)}")
+        raise InvalidReplicationFactorError(
+            f"too few brokers for replication factor {factor}: {_format_drained_error(drained)}"
+        )
     racks = {node: broker.rack for node, broker in image.brokers.items()}
     placed = image.partition_count
-    replicas = place(live, partitions, min(factor, len(live)), placed, racks)
+    replicas = place_replicas(live, partitions, min(factor, len(live)), placed, racks)
     if factor > len(live):
         away = sorted(set(takers) - set(live))
         for at, nodes in enumerate(replicas, placed):
@@ -202,19 +204,19 @@ def _place(image: MetadataImage, partitions: int, factor: int) -> list[list[int]
     return replicas
 
 
-def _check_factor(image: MetadataImage, factor: int) -> None:
-    if factor < 1 and any(map(image.eligible, image.brokers)):
+def _check_replication_factor(image: MetadataImage, factor: int) -> None:
+    if factor < 1 and any(map(image.is_eligible, image.brokers)):
         raise InvalidReplicationFactorError("Replication factor must be larger than 0, or -1 to use the default value.")
     if factor > len(image.brokers):
         raise InvalidReplicationFactorError(
             f"Unable to replicate the partition {factor} time(s): The target replication factor of {factor} cannot be "
             f"reached because only {len(image.brokers)} broker(s) are registered"
         )
-    if not any(map(image.eligible, image.brokers)):
+    if not any(map(image.is_eligible, image.brokers)):
         raise InvalidReplicationFactorError("no broker is there that could lead a partition")
 
 
-def _check_room(image: MetadataImage, defaults: Defaults, added: int) -> None:
+def _check_partition_limit(image: MetadataImage, defaults: Defaults, added: int) -> None:
     placed = image.partition_count
     if placed + added > defaults.partitions_max:
         raise InvalidPartitionsError(
@@ -223,12 +225,12 @@ def _check_room(image: MetadataImage, defaults: Defaults, added: int) -> None:
         )
 
 
-def _new_partitions(
+def _new_partition_records(
     image: MetadataImage, topic_id: str, first: int, assigned: Sequence[list[int]]
 ) -> list[MetadataRecord]:
     records: list[MetadataRecord] = []
     for partition, replicas in enumerate(assigned, first):
-        isr = [node for node in replicas if image.eligible(node)]
+        isr = [node for node in replicas if image.is_eligible(node)]
         if not isr:
             raise InvalidReplicaAssignmentError(f"none of the brokers {replicas} of partition {partition} is there")
         records.append(

@@ -27,7 +27,7 @@ OTHERS_ASKED = 3
 Addresses = dict[int, tuple[str, int]]
 
 
-def changes(image: MetadataImage, voters: Sequence[int]) -> list[ConfigChanged]:
+def voter_change_records(image: MetadataImage, voters: Sequence[int]) -> list[ConfigChanged]:
     """The records that bring the metadata log up to date with these voters and their registered addresses."""
     now = {
         voter: (broker.cluster_host, broker.cluster_port)
@@ -44,7 +44,7 @@ def changes(image: MetadataImage, voters: Sequence[int]) -> list[ConfigChanged]:
     return found + [ConfigChanged(resource=QUORUM, name=str(voter), key=ADDRESS, value=None) for voter in gone]
 
 
-def to_follow(
+def nodes_to_follow(
     me: int, known: Iterable[int], configured: Iterable[int], registered: Iterable[int], attempt: int = 0
 ) -> list[int]:
     """The nodes to ask for the metadata log, in this order: the known voters, the configured ones, some other nodes.

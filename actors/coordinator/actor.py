@@ -30,7 +30,7 @@ from contextlib import suppress
 from functools import partial
 from typing import get_args
 
-from logeion.log.steps import aside
+from logeion.log.steps import run_in_thread
 from logeion.wire.errors import RequestTimedOutError
 
 from ..component import handles
@@ -59,7 +59,7 @@ from .consumer import ConsumerGroup
 from .group_service import GroupService
 from .machine import GroupMachine, Request
 from .share import ShareGroup
-from .stored import LARGE_GROUP, GroupStore, Stored, assemble, unpack
+from .stored import LARGE_GROUP, GroupStore, Stored, assemble_group_records, unpack
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -84,7 +84,7 @@ class CoordinatorShell(StateLogShell):
     def __init__(self, spec: GroupSpec, system: System) -> None:
         super().__init__(spec, system)
         self.service: GroupService | None = None
-        self.topics: Topics = Topics(self.system, self.spec.run_dir, self._topics_changed)
+        self.topics: Topics = Topics(self.system, self.spec.run_dir, self._on_topics_changed)
         # Requests that wait until the topics are known.
         self._early: list[tuple[Lane, int, Request]] = []
         # The topics that were deleted while the group was loaded.
@@ -100,24 +100,24 @@ class CoordinatorShell(StateLogShell):
             with suppress(TimeoutError):
                 async with asyncio.timeout(MEET_NODE_S):
                     await self._met_node.wait()
-        end = await self.fence(spec.group)
+        end = await self.fence_other_writers(spec.group)
         index = await self.dial(index_socket(spec.topic_id, spec.partition), self.on_message)
-        await self._load(spec.group, index, end)
+        await self._load_group(spec.group, index, end)
         self.listen(coordinator_socket(spec.group))
 
-    def on_node_lane(self) -> None:
+    def on_node_lane_opened(self) -> None:
         """Let the upkeep begin."""
         if self._met_node is not None:
             self._met_node.set()
 
     # The partition and its index
 
-    async def _load(self, group: str, index: Lane, end: int) -> None:
+    async def _load_group(self, group: str, index: Lane, end: int) -> None:
         """Many groups share the partition. So the index replays the log for all, and gives each group its records."""
         acls = self.config.acls
         may_describe = partial(self.topics.may_describe, acls) if acls.enabled else None
         machine = GroupMachine(group, self.config.groups, may_describe)
-        store, gone = await self._read(index, machine, end)
+        store, gone = await self._restore_from_index(index, machine, end)
         if isinstance(machine.membership, (ConsumerGroup, ShareGroup)):
             await self._wait_for_topics(machine)
         idle_s = self.config.groups.idle_exit_ms / 1000
@@ -129,26 +129,26 @@ class CoordinatorShell(StateLogShell):
             index=index,
             idle_s=min(idle_s, CROWDED_IDLE_S) if CROWDED in self.spec.configs else idle_s,
             grace_s=min(idle_s / 4, CROWDED_GRACE_S) if CROWDED in self.spec.configs else 0.0,
-            went_idle=self._went_idle,
-            on_state=lambda state: self.tell_node(GroupChanged(group=group, state=state)),
-            on_event=self.tell_node,
+            went_idle=self._on_idle,
+            on_state=lambda state: self.send_to_node(GroupChanged(group=group, state=state)),
+            on_event=self.send_to_node,
         )
         service.start(upkeep=UPKEEP in self.spec.configs)
         self.service = service
         if self._kafka_format or store.began_to_migrate:
-            service.migrate()
+            service.migrate_to_kafka_format()
         if gone := gone + self._gone:
-            service.topics_gone(gone)
+            service.on_topics_deleted(gone)
         if self.topics.known.is_set():
-            self._topics_changed()
+            self._on_topics_changed()
 
-    async def _read(self, index: Lane, machine: GroupMachine, end: int) -> tuple[GroupStore, list[str]]:
+    async def _restore_from_index(self, index: Lane, machine: GroupMachine, end: int) -> tuple[GroupStore, list[str]]:
         """Restore the machine from the index. Returns the group's store, and the deleted topics with positions."""
         settled: list[Stored] = []
         pending: list[Stored] = []
         at, gone = 0, list[str]()
         while at >= 0:
-            read = await self.ask(index, ReadGroup(group=machine.group, end=end, at=at), GroupRead)
+            read = await self.request_or_exit(index, ReadGroup(group=machine.group, end=end, at=at), GroupRead)
             for record, is_pending in unpack(read.records):
                 (pending if is_pending else settled).append(record)
             at, gone = read.next, read.gone
@@ -156,10 +156,10 @@ class CoordinatorShell(StateLogShell):
             machine.surplus_since_ms = read.surplus_since_ms
 
         def restore() -> GroupStore:
-            machine.restore(assemble(settled), assemble(pending))
+            machine.restore(assemble_group_records(settled), assemble_group_records(pending))
             return GroupStore(pending + settled)
 
-        steps = aside(restore, long=len(settled) + len(pending) > LARGE_GROUP)
+        steps = run_in_thread(restore, long=len(settled) + len(pending) > LARGE_GROUP)
         return await Line(self.system.pacer, self.loop).run(steps), gone
 
     async def _wait_for_topics(self, machine: GroupMachine) -> None:
@@ -169,9 +169,9 @@ class CoordinatorShell(StateLogShell):
                 await self.topics.known.wait()
         except TimeoutError as error:
             raise RequestTimedOutError("the metadata log cannot be followed") from error
-        machine.topics = self._configure(machine)
+        machine.topics = self._apply_latest_metadata(machine)
 
-    def _configure(self, machine: GroupMachine) -> dict[str, tuple[str, int]]:
+    def _apply_latest_metadata(self, machine: GroupMachine) -> dict[str, tuple[str, int]]:
         """Give the machine the newest settings, and return the newest topics."""
         image = self.topics.image
         machine.configure(image.configs_of("group", machine.group))
@@ -182,46 +182,46 @@ class CoordinatorShell(StateLogShell):
     # The group
 
     @handles(*get_args(Request), ListGroups)
-    def _request(self, lane: Lane, request: int, message: Request | ListGroups) -> None:
+    def _on_request(self, lane: Lane, request: int, message: Request | ListGroups) -> None:
         assert self.service is not None
         if isinstance(message, NEED_TOPICS) and not self.topics.known.is_set():
             self.topics.start()
             self._early.append((lane, request, message))
         else:
-            self.service.take(lane, request, message)
+            self.service.queue_request(lane, request, message)
 
     @handles(TopicsGone)
-    def _topics_gone(self, lane: Lane, request: int, message: TopicsGone) -> None:
+    def _on_topics_deleted(self, lane: Lane, request: int, message: TopicsGone) -> None:
         if self.service is not None:
-            self.service.topics_gone(message.topic_ids)
+            self.service.on_topics_deleted(message.topic_ids)
         else:
             self._gone += message.topic_ids
 
     @handles(UseKafkaFormat)
-    def _use_kafka_format(self, lane: Lane, request: int, message: UseKafkaFormat) -> None:
+    def _on_use_kafka_format(self, lane: Lane, request: int, message: UseKafkaFormat) -> None:
         self._kafka_format = True
         if self.service is not None:
-            self.service.migrate()
+            self.service.migrate_to_kafka_format()
 
-    def _topics_changed(self) -> None:
+    def _on_topics_changed(self) -> None:
         service = self.service
         if service is None:
             return
-        service.topics_changed(partial(self._configure, service.machine))
+        service.on_topics_changed(partial(self._apply_latest_metadata, service.machine))
         early, self._early = self._early, []
         for lane, request, message in early:
-            service.take(lane, request, message)
+            service.queue_request(lane, request, message)
 
     # Idle
 
-    def _went_idle(self) -> None:
+    def _on_idle(self) -> None:
         """Report it before the actor ends: from then on Node sends no new gateways here."""
-        self.report("stopping", IDLE)
+        self.report_state("stopping", IDLE)
         self._exit_when_disconnected(self.loop.time() + DISCONNECT_S)
 
     def _exit_when_disconnected(self, deadline: float) -> None:
         if self.listener is not None and self.listener.lanes and self.loop.time() < deadline:
-            self.after(0.01, self._exit_when_disconnected, deadline)
+            self.call_later(0.01, self._exit_when_disconnected, deadline)
             return
         log.log(logging.DEBUG if UPKEEP in self.spec.configs else logging.INFO, "%s is idle and ends", self.spec.actor)
         self.system.exit(EXIT_IDLE)

@@ -15,7 +15,7 @@ Partitions = set[tuple[str, int]]
 Assignor = Callable[[Mapping[str, set[str]], Mapping[str, int], Mapping[str, Partitions]], dict[str, Partitions]]
 
 
-def uniform(
+def assign_uniform(
     subscriptions: Mapping[str, set[str]], topics: Mapping[str, int], previous: Mapping[str, Partitions]
 ) -> dict[str, Partitions]:
     """Spread the partitions of all topics as evenly as the subscriptions allow, and move as few as that needs."""
@@ -32,16 +32,16 @@ def uniform(
                 target[owner].add((topic, number))
             else:
                 free.append((topic, number))
-    subscribers = _subscribers(subscriptions)
+    subscribers = _subscribers_by_topic(subscriptions)
     loads = _Loads(target)
     for topic, number in free:
         if topic in subscribers:
-            target[loads.emptiest(subscribers[topic])].add((topic, number))
-    _balance(target, subscribers)
+            target[loads.least_loaded_member(subscribers[topic])].add((topic, number))
+    _balance_assignment(target, subscribers)
     return target
 
 
-def _subscribers(subscriptions: Mapping[str, set[str]]) -> dict[str, frozenset[str]]:
+def _subscribers_by_topic(subscriptions: Mapping[str, set[str]]) -> dict[str, frozenset[str]]:
     """The members of each topic that has any. Topics with the same members share one set."""
     alike: dict[frozenset[str], list[str]] = {}
     for member, wanted in subscriptions.items():
@@ -62,7 +62,7 @@ class _Loads:
         self._target = target
         self._heaps: dict[frozenset[str], list[tuple[int, str]]] = {}
 
-    def emptiest(self, members: frozenset[str]) -> str:
+    def least_loaded_member(self, members: frozenset[str]) -> str:
         heap = self._heaps.get(members)
         if heap is None:
             heap = self._heaps[members] = sorted((len(self._target[member]), member) for member in members)
@@ -71,7 +71,7 @@ class _Loads:
         return member
 
 
-def _balance(target: dict[str, Partitions], subscribers: Mapping[str, frozenset[str]]) -> None:
+def _balance_assignment(target: dict[str, Partitions], subscribers: Mapping[str, frozenset[str]]) -> None:
     """Move single partitions from the fullest to the emptiest member that may have them, as long as that helps."""
     moved = True
     while moved:
@@ -83,7 +83,7 @@ def _balance(target: dict[str, Partitions], subscribers: Mapping[str, frozenset[
         while givers and -givers[0][0] > least + 1:
             _, giver = heapq.heappop(givers)
             for partition in offers(giver):
-                taker = loads.emptiest(subscribers[partition[0]])
+                taker = loads.least_loaded_member(subscribers[partition[0]])
                 if len(target[giver]) - len(target[taker]) > 1:
                     target[giver].remove(partition)
                     target[taker].add(partition)
@@ -92,7 +92,7 @@ def _balance(target: dict[str, Partitions], subscribers: Mapping[str, frozenset[
                     break
 
 
-def range_(
+def assign_range(
     subscriptions: Mapping[str, set[str]], topics: Mapping[str, int], previous: Mapping[str, Partitions]
 ) -> dict[str, Partitions]:
     """Give consecutive partitions of each topic to its subscribers, so that equal topics are split alike.
@@ -102,11 +102,14 @@ def range_(
     target: dict[str, Partitions] = {member: set() for member in subscriptions}
 
     @cache
-    def place(member: str) -> tuple[int, int, str]:
+    def member_sort_key(member: str) -> tuple[int, int, str]:
         had = [number for _, number in previous.get(member, ())]
         return (0, min(had), member) if had else (1, 0, member)
 
-    subscribers, ordered = _subscribers(subscriptions), cache(lambda members: sorted(members, key=place))
+    subscribers, ordered = (
+        _subscribers_by_topic(subscriptions),
+        cache(lambda members: sorted(members, key=member_sort_key)),
+    )
     for topic in sorted(topics):
         members = ordered(subscribers.get(topic, frozenset()))
         if not members:
@@ -120,5 +123,5 @@ def range_(
     return target
 
 
-ASSIGNORS: dict[str, Assignor] = {"uniform": uniform, "range": range_}
+ASSIGNORS: dict[str, Assignor] = {"uniform": assign_uniform, "range": assign_range}
 DEFAULT = "uniform"

@@ -21,7 +21,7 @@ class _Member(Protocol):
     rebalance_timeout_ms: int
 
 
-def note_cause(
+def record_rebalance_cause(
     step: Step,
     group: str,
     generation: int,

@@ -28,8 +28,8 @@ from logeion.wire import errors
 from .. import messages as m
 from ..rules.consumer_protocol import subscribed_topics
 from ..settings.sections import GroupsSection
-from .causes import CAUSES_MAX, note_cause
-from .records import ClassicValue, GroupKey, GroupRecord, SavedMember, converted
+from .causes import CAUSES_MAX, record_rebalance_cause
+from .records import ClassicValue, GroupKey, GroupRecord, SavedMember, convert_struct
 from .step import Now, Step, Token
 
 UNKNOWN_MEMBER = errors.UnknownMemberIdError.code
@@ -80,10 +80,10 @@ class ClassicMember(msgspec.Struct, kw_only=True):
     Invariant: behind < generation; -1 if there is no such epoch."""
 
     @property
-    def parked(self) -> bool:
+    def has_parked_request(self) -> bool:
         return self.joining is not None or self.syncing is not None
 
-    def refuse_parked(self, code: int, step: Step) -> None:
+    def refuse_parked_requests(self, code: int, step: Step) -> None:
         """Answer the requests that the member still waits for."""
         if self.joining is not None:
             step.reply(self.joining, m.GroupJoined(code=code, member_id=self.member_id))
@@ -91,12 +91,12 @@ class ClassicMember(msgspec.Struct, kw_only=True):
             step.reply(self.syncing, m.GroupSynced(code=code))
         self.joining = self.syncing = None
 
-    def metadata(self, protocol: str | None) -> bytes:
+    def protocol_metadata(self, protocol: str | None) -> bytes:
         return next((p.metadata for p in self.protocols if p.name == protocol), b"")
 
 
 class ClassicGroup:
-    """The group's state machine. ``deadline`` is never later than the next moment at which ``elapsed`` is needed."""
+    """The group's state machine. ``deadline`` is never later than the next moment at which ``on_timer`` is needed."""
 
     def __init__(self, group: str, settings: GroupsSection) -> None:
         self.group = group
@@ -131,14 +131,14 @@ class ClassicGroup:
             step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
             return
         if request.member_id:
-            self._join_known(token, request, now, step)
+            self._join_known_member(token, request, now, step)
         elif request.instance_id is not None:
             self._join_static(token, request, now, fresh_id, step)
         elif request.require_member_id:
-            self.expect(fresh_id, now.mono + request.session_timeout_ms / 1000)
+            self.add_pending_member(fresh_id, now.mono + request.session_timeout_ms / 1000)
             step.reply(token, m.GroupJoined(code=errors.MemberIdRequiredError.code, member_id=fresh_id))
         else:
-            self._add(token, request, fresh_id, now, step)
+            self._add_member(token, request, fresh_id, now, step)
 
     def _join_error_code(self, request: m.JoinGroup) -> int:
         settings = self.settings
@@ -158,9 +158,9 @@ class ClassicGroup:
             return errors.GroupMaxSizeReachedError.code
         return 0
 
-    def _join_known(self, token: Token, request: m.JoinGroup, now: Now, step: Step) -> None:
+    def _join_known_member(self, token: Token, request: m.JoinGroup, now: Now, step: Step) -> None:
         if request.instance_id is None and self.pending.pop(request.member_id, None) is not None:
-            self._add(token, request, request.member_id, now, step)
+            self._add_member(token, request, request.member_id, now, step)
             return
         code = check_member(self.members, self.static, request.member_id, request.instance_id)
         if code:
@@ -173,24 +173,24 @@ class ClassicGroup:
         ):
             # The member lost the answer to its join, or it reconnected. Its generation is still the current one.
             self._renew_session(member, now)
-            step.reply(token, self._joined(member))
+            step.reply(token, self._join_response(member))
         else:
             if self.state is not State.PREPARING:
                 same = self._same_subscription(member.protocols[0].metadata, request.protocols[0].metadata)
-                self._note_cause("rejoined" if same else "resubscribed", member, step, request.reason)
+                self._record_rebalance_cause("rejoined" if same else "resubscribed", member, step, request.reason)
             self._rejoin(token, member, request, now, step)
 
     def _join_static(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
         assert request.instance_id is not None
         old_id = self.static.get(request.instance_id)
         if old_id is None:
-            self._add(token, request, fresh_id, now, step)
+            self._add_member(token, request, fresh_id, now, step)
             return
         member = self.members.pop(old_id)
         old_leader = self.leader
-        member.refuse_parked(FENCED_INSTANCE, step)
+        member.refuse_parked_requests(FENCED_INSTANCE, step)
         brought = next((p.metadata for p in request.protocols if p.name == self.protocol), None)
-        unchanged = brought is not None and self._same_subscription(member.metadata(self.protocol), brought)
+        unchanged = brought is not None and self._same_subscription(member.protocol_metadata(self.protocol), brought)
         member.member_id = fresh_id
         self.members[fresh_id] = member
         self.static[request.instance_id] = fresh_id
@@ -205,14 +205,14 @@ class ClassicGroup:
             # told to skip the assignment (before v9, KIP-814) is given its old member id as the leader's, so it acts as
             # a follower.
             self._renew_session(member, now)
-            self._save(now, step)
+            self._write_group_record(now, step)
             leads = self.leader == fresh_id
-            answer = self._joined(member, skip=leads and request.can_skip_assignment)
+            answer = self._join_response(member, skip=leads and request.can_skip_assignment)
             if leads and not request.can_skip_assignment:
                 answer = msgspec.structs.replace(answer, leader=old_leader, members=[])
             step.reply(token, answer)
         else:
-            self._note_cause("joined", member, step, request.reason)
+            self._record_rebalance_cause("joined", member, step, request.reason)
             self._rejoin(token, member, request, now, step)
 
     def _same_subscription(self, before: bytes, now: bytes) -> bool:
@@ -228,15 +228,15 @@ class ClassicGroup:
         except ValueError:
             return False
 
-    def _add(self, token: Token, request: m.JoinGroup, member_id: str, now: Now, step: Step) -> None:
-        member = converted(request, ClassicMember, member_id=member_id)
+    def _add_member(self, token: Token, request: m.JoinGroup, member_id: str, now: Now, step: Step) -> None:
+        member = convert_struct(request, ClassicMember, member_id=member_id)
         if not self.members:
             self.protocol_type = request.protocol_type
         self.members[member_id] = member
         if member.instance_id is not None:
             self.static[member.instance_id] = member_id
         self._joined_during_delay = True
-        self._note_cause("joined", member, step, request.reason)
+        self._record_rebalance_cause("joined", member, step, request.reason)
         self._rejoin(token, member, request, now, step)
 
     def _rejoin(self, token: Token, member: ClassicMember, request: m.JoinGroup, now: Now, step: Step) -> None:
@@ -295,7 +295,7 @@ class ClassicGroup:
         for member in [
             member for member in self.members.values() if member.joining is None and member.instance_id is None
         ]:
-            self._note_cause("late", member, step)
+            self._record_rebalance_cause("late", member, step)
             self._remove_member(member, step)
         if self.members and all(member.joining is None for member in self.members.values()):
             # Only static members are left, and none has joined yet: they have their whole session to return.
@@ -308,7 +308,7 @@ class ClassicGroup:
         if not self.members:
             self.state, self.protocol, self.leader = State.EMPTY, None, ""
             self.empty_since_ms = now.wall_ms
-            self._save(now, step)
+            self._write_group_record(now, step)
             return
         present = [member for member in self.members.values() if member.joining is not None]
         if self.leader not in self.members or self.members[self.leader].joining is None:
@@ -320,10 +320,10 @@ class ClassicGroup:
             member.assignment, member.behind = b"", -1
         self._sync_deadline = now.mono + self._rebalance_timeout()
         self._wake_at(self._sync_deadline)
-        self._save(now, step)
+        self._write_group_record(now, step)
         for member in present:
             assert member.joining is not None
-            step.reply(member.joining, self._joined(member))
+            step.reply(member.joining, self._join_response(member))
             member.joining = None
             self._renew_session(member, now)
 
@@ -334,12 +334,14 @@ class ClassicGroup:
         votes = Counter(next(p.name for p in member.protocols if p.name in common) for member in members)
         return max(sorted(votes), key=lambda name: votes[name])
 
-    def _joined(self, member: ClassicMember, *, skip: bool = False) -> m.GroupJoined:
+    def _join_response(self, member: ClassicMember, *, skip: bool = False) -> m.GroupJoined:
         members = []
         if member.member_id == self.leader:
             members = [
                 m.JoinedMember(
-                    member_id=member.member_id, instance_id=member.instance_id, metadata=member.metadata(self.protocol)
+                    member_id=member.member_id,
+                    instance_id=member.instance_id,
+                    metadata=member.protocol_metadata(self.protocol),
                 )
                 for member in self.members.values()
             ]
@@ -356,7 +358,7 @@ class ClassicGroup:
     # Sync, heartbeat, leave -----------------------------------------------------------------------------------------
 
     def sync(self, token: Token, request: m.SyncGroup, now: Now, step: Step) -> None:
-        code = self.check(request.member_id, request.instance_id, request.generation)
+        code = self.check_member_generation(request.member_id, request.instance_id, request.generation)
         if not code and self.state is State.PREPARING:
             code = REBALANCING
         if not code and (
@@ -370,7 +372,7 @@ class ClassicGroup:
         self.unsynced.discard(member.member_id)
         self._renew_session(member, now)
         if self.state is State.STABLE:
-            step.reply(token, self._synced(member))
+            step.reply(token, self._sync_response(member))
             return
         if member.syncing is not None:
             step.reply(member.syncing, m.GroupSynced(code=REBALANCING))
@@ -379,18 +381,18 @@ class ClassicGroup:
             for other in self.members.values():
                 other.assignment = request.assignments.get(other.member_id, b"")
             self.state = State.STABLE
-            self._save(now, step)
+            self._write_group_record(now, step)
             for other in self.members.values():
                 if other.syncing is not None:
-                    step.reply(other.syncing, self._synced(other))
+                    step.reply(other.syncing, self._sync_response(other))
                     other.syncing = None
                     self._renew_session(other, now)
 
-    def _synced(self, member: ClassicMember) -> m.GroupSynced:
+    def _sync_response(self, member: ClassicMember) -> m.GroupSynced:
         return m.GroupSynced(protocol_type=self.protocol_type, protocol=self.protocol, assignment=member.assignment)
 
     def heartbeat(self, request: m.HeartbeatGroup, now: Now) -> int:
-        code = self.check(request.member_id, request.instance_id, request.generation)
+        code = self.check_member_generation(request.member_id, request.instance_id, request.generation)
         if not code:
             self._renew_session(self.members[request.member_id], now)
             if self.state is State.PREPARING:
@@ -398,35 +400,37 @@ class ClassicGroup:
         return code
 
     def leave(self, request: m.LeaveGroup, now: Now, step: Step) -> m.GroupLeft:
-        results = [msgspec.structs.replace(each, code=self._leave_one(each, step)) for each in request.members]
+        results = [
+            msgspec.structs.replace(each, code=self._remove_leaving_member(each, step)) for each in request.members
+        ]
         if any(not result.code for result in results):
             self._rebalance_after_removal(now, step)
         return m.GroupLeft(members=results)
 
-    def _leave_one(self, leaving: m.LeavingMember, step: Step) -> int:
+    def _remove_leaving_member(self, leaving: m.LeavingMember, step: Step) -> int:
         if leaving.instance_id is not None and not leaving.member_id:
             member_id = self.static.get(leaving.instance_id)
             if member_id is None:
                 return UNKNOWN_MEMBER
         elif leaving.instance_id is None and self.pending.pop(leaving.member_id, None) is not None:
-            self._note_abandoned(step)
+            self._record_abandoned_cause(step)
             return 0
         else:
             member_id = leaving.member_id
             code = check_member(self.members, self.static, member_id, leaving.instance_id)
             if code:
                 return code
-        self._note_cause("left", self.members[member_id], step, leaving.reason)
+        self._record_rebalance_cause("left", self.members[member_id], step, leaving.reason)
         self._remove_member(self.members[member_id], step)
         return 0
 
-    def expel(self, member_id: str, now: Now, step: Step) -> None:
+    def evict_member(self, member_id: str, now: Now, step: Step) -> None:
         """Remove this member; the others rebalance."""
         self._remove_member(self.members[member_id], step)
         self._rebalance_after_removal(now, step)
 
     def _remove_member(self, member: ClassicMember, step: Step) -> None:
-        member.refuse_parked(UNKNOWN_MEMBER, step)
+        member.refuse_parked_requests(UNKNOWN_MEMBER, step)
         del self.members[member.member_id]
         self.unsynced.discard(member.member_id)
         if member.instance_id is not None:
@@ -439,7 +443,7 @@ class ClassicGroup:
         elif self.state is State.PREPARING:
             self._try_complete_join(now, step)
 
-    def _note_cause(self, cause: m.Cause, member: ClassicMember, step: Step, reason: str = "") -> None:
+    def _record_rebalance_cause(self, cause: m.Cause, member: ClassicMember, step: Step, reason: str = "") -> None:
         topics: Collection[str] | None = ()
         if self.protocol_type == "consumer" and len(step.causes) < CAUSES_MAX:
             try:
@@ -447,7 +451,7 @@ class ClassicGroup:
             except ValueError:
                 topics = None
         session_ms = member.session_timeout_ms
-        note_cause(
+        record_rebalance_cause(
             step,
             self.group,
             self.generation,
@@ -458,13 +462,13 @@ class ClassicGroup:
             reason=reason,
         )
 
-    def _note_abandoned(self, step: Step) -> None:
+    def _record_abandoned_cause(self, step: Step) -> None:
         if self.state in (State.STABLE, State.COMPLETING) and not step.causes:
             step.causes.append(m.RebalanceCaused(group=self.group, generation=self.generation, cause="abandoned"))
 
     # Checks, timers, log --------------------------------------------------------------------------------------------
 
-    def check(self, member_id: str, instance_id: str | None, generation: int) -> int:
+    def check_member_generation(self, member_id: str, instance_id: str | None, generation: int) -> int:
         """The error code for a request of this member and generation; 0 if the request is valid."""
         code = check_member(self.members, self.static, member_id, instance_id)
         if not code and generation != self.generation:
@@ -476,7 +480,7 @@ class ClassicGroup:
         """The error code for a commit; 0 if it is valid. A valid commit counts as a heartbeat."""
         if generation < 0 and (self.state is State.EMPTY or (not member_id and instance_id is None)):
             return 0 if self.state is State.EMPTY else UNKNOWN_MEMBER
-        code = self.check(member_id, instance_id, generation)
+        code = self.check_member_generation(member_id, instance_id, generation)
         if not code and self.state is State.COMPLETING:
             code = REBALANCING
         if not code:
@@ -487,7 +491,7 @@ class ClassicGroup:
         member.expires = now.mono + member.session_timeout_ms / 1000
         self._wake_at(member.expires)
 
-    def expect(self, member_id: str, until: float) -> None:
+    def add_pending_member(self, member_id: str, until: float) -> None:
         """Remember a member id that was given out, until its owner joins with it or the time is over."""
         self.pending[member_id] = until
         self._wake_at(until)
@@ -498,7 +502,7 @@ class ClassicGroup:
     def _rebalance_timeout(self) -> float:
         return max((member.rebalance_timeout_ms for member in self.members.values()), default=0) / 1000
 
-    def elapsed(self, now: Now, step: Step) -> None:
+    def on_timer(self, now: Now, step: Step) -> None:
         """Remove members whose session has lapsed, end overdue phases, and set the next deadline."""
         if now.mono < self.deadline:
             return
@@ -506,26 +510,28 @@ class ClassicGroup:
         gone = [name for name, until in self.pending.items() if until <= now.mono]
         for name in gone:
             del self.pending[name]
-        lapsed = [member for member in self.members.values() if not member.parked and member.expires <= now.mono]
+        lapsed = [
+            member for member in self.members.values() if not member.has_parked_request and member.expires <= now.mono
+        ]
         if gone:
-            self._note_abandoned(step)
+            self._record_abandoned_cause(step)
         for member in lapsed:
-            self._note_cause("expired", member, step)
+            self._record_rebalance_cause("expired", member, step)
             self._remove_member(member, step)
         if gone or lapsed:
             self._rebalance_after_removal(now, step)
         if self.state is State.PREPARING and self._join_deadline <= now.mono:
-            self._join_overdue(now, step)
+            self._on_join_timeout(now, step)
         if self.unsynced and self._sync_deadline <= now.mono:
             self._sync_deadline = math.inf
             for member in [self.members[name] for name in sorted(self.unsynced)]:
-                self._note_cause("late", member, step)
+                self._record_rebalance_cause("late", member, step)
                 self._remove_member(member, step)
             self._rebalance_after_removal(now, step)
         for when in self._deadlines():
             self._wake_at(when)
 
-    def _join_overdue(self, now: Now, step: Step) -> None:
+    def _on_join_timeout(self, now: Now, step: Step) -> None:
         if self._initial_limit is not None:
             delay = self.settings.initial_rebalance_delay_ms / 1000
             if self._joined_during_delay and now.mono < self._initial_limit:
@@ -536,7 +542,7 @@ class ClassicGroup:
         self._begin_generation(now, step)
 
     def _deadlines(self) -> list[float]:
-        waits = [member.expires for member in self.members.values() if not member.parked]
+        waits = [member.expires for member in self.members.values() if not member.has_parked_request]
         waits.extend(self.pending.values())
         if self.state is State.PREPARING:
             waits.append(self._join_deadline)
@@ -544,7 +550,7 @@ class ClassicGroup:
             waits.append(self._sync_deadline)
         return waits
 
-    def _save(self, now: Now, step: Step) -> None:
+    def _write_group_record(self, now: Now, step: Step) -> None:
         value = ClassicValue(
             generation=self.generation,
             protocol_type=self.protocol_type,
@@ -552,15 +558,15 @@ class ClassicGroup:
             protocol=self.protocol,
             leader=self.leader,
             assigned=self.state is State.STABLE,
-            members=[converted(member, SavedMember) for member in self.members.values()],
+            members=[convert_struct(member, SavedMember) for member in self.members.values()],
         )
         step.records.append(GroupRecord(GroupKey(self.group), value))
 
     def replay(self, value: ClassicValue) -> None:
-        """Take over a generation from the log; ``loaded`` starts the clocks when the whole log is read."""
+        """Take over a generation from the log; ``on_loaded`` starts the clocks when the whole log is read."""
         self.generation = value.generation
         self.protocol_type, self.protocol, self.leader = value.protocol_type, value.protocol, value.leader
-        self.members = {member.member_id: converted(member, ClassicMember) for member in value.members}
+        self.members = {member.member_id: convert_struct(member, ClassicMember) for member in value.members}
         self.static = {
             member.instance_id: member.member_id for member in value.members if member.instance_id is not None
         }
@@ -569,7 +575,7 @@ class ClassicGroup:
         else:
             self.state = State.STABLE if value.assigned else State.COMPLETING
 
-    def loaded(self, now: Now) -> None:
+    def on_loaded(self, now: Now) -> None:
         """Start the clocks after the log is read. Each member has a whole session, an open sync phase a whole
         timeout."""
         for member in self.members.values():
@@ -579,7 +585,7 @@ class ClassicGroup:
             self._sync_deadline = now.mono + self._rebalance_timeout()
             self._wake_at(self._sync_deadline)
 
-    def subscribed(self) -> frozenset[str] | None:
+    def subscribed_topic_names(self) -> frozenset[str] | None:
         """The topics its members subscribe to; None when that cannot be read from their metadata."""
         if self.state is State.EMPTY:
             return frozenset()
@@ -588,7 +594,7 @@ class ClassicGroup:
         topics: set[str] = set()
         for member in self.members.values():
             try:
-                topics.update(subscribed_topics(member.metadata(self.protocol or member.protocols[0].name)))
+                topics.update(subscribed_topics(member.protocol_metadata(self.protocol or member.protocols[0].name)))
             except ValueError:
                 return None
         return frozenset(topics)
@@ -602,10 +608,10 @@ class ClassicGroup:
             protocol_type=self.protocol_type,
             protocol=self.protocol or "" if settled else "",
             members=[
-                converted(
+                convert_struct(
                     member,
                     m.DescribedMember,
-                    metadata=member.metadata(self.protocol) if settled else b"",
+                    metadata=member.protocol_metadata(self.protocol) if settled else b"",
                     assignment=member.assignment if settled else b"",
                 )
                 for member in self.members.values()

@@ -13,7 +13,14 @@ import math
 from logeion.wire import errors
 
 from .. import messages as m
-from ..rules.consumer_protocol import PROTOCOL_TYPE, Subscription, by_id, by_name, read_subscription, write_assignment
+from ..rules.consumer_protocol import (
+    PROTOCOL_TYPE,
+    Subscription,
+    read_subscription,
+    topic_ids_to_names,
+    topic_names_to_ids,
+    write_assignment,
+)
 from .classic import INCONSISTENT, REBALANCING, UNKNOWN_MEMBER, check_member
 from .consumer import ConsumerGroup
 from .members import ConsumerMember
@@ -23,9 +30,9 @@ from .step import Known, Now, Step
 def replaces_last_consumer_member(group: ConsumerGroup, request: m.JoinGroup) -> bool:
     """Whether a static member comes back that was the only member of the consumer protocol."""
     holder = group.static.get(request.instance_id or "")
-    if holder is None or request.member_id or group.members[holder].classic or _join_error_code(group, request):
+    if holder is None or request.member_id or group.members[holder].is_classic or _join_error_code(group, request):
         return False
-    return all(member.classic for name, member in group.members.items() if name != holder)
+    return all(member.is_classic for name, member in group.members.items() if name != holder)
 
 
 def join(
@@ -49,25 +56,25 @@ def join(
     member = group.members.get(member_id)
     fresh = member is None
     if member is None:
-        member = _admit(group, request, member_id, step)
+        member = _add_member(group, request, member_id, step)
     before = group.stored_fields(member)
     wanted = sorted(set(subscription.topics))
-    changed = fresh or not member.classic or (member.subscribed_topics, member.subscribed_regex) != (wanted, None)
+    changed = fresh or not member.is_classic or (member.subscribed_topics, member.subscribed_regex) != (wanted, None)
     member.client_id, member.client_host = request.client_id, request.client_host
     member.rebalance_timeout_ms, member.session_timeout_ms = request.rebalance_timeout_ms, request.session_timeout_ms
     member.protocols, member.rack_id = request.protocols, subscription.rack
     member.subscribed_topics, member.subscribed_regex, member.assignor = wanted, None, None
     member.left = False
     if changed:
-        group.note_cause("joined" if fresh else "resubscribed", member, step, request.reason)
-        group.refresh(known, now, step)
+        group.record_rebalance_cause("joined" if fresh else "resubscribed", member, step, request.reason)
+        group.recompute_assignment(known, now, step)
     _reconcile(group, member, subscription, known)
     member.expires = now.mono + member.session_timeout_ms / 1000
     # By then the member must have asked for its assignment, and given up what it has to.
     member.due = now.mono + member.rebalance_timeout_ms / 1000
     group.wake_at(min(member.expires, member.due))
     if fresh or group.stored_fields(member) != before:
-        group.save(member, step)
+        group.write_member_record(member, step)
     return m.GroupJoined(
         generation=member.epoch,
         protocol_type=PROTOCOL_TYPE,
@@ -84,7 +91,7 @@ def _join_error_code(group: ConsumerGroup, request: m.JoinGroup) -> int:
         return INCONSISTENT
     supported = {protocol.name for protocol in request.protocols}
     for member in group.members.values():
-        if member.classic and member.member_id != request.member_id:
+        if member.is_classic and member.member_id != request.member_id:
             supported &= {protocol.name for protocol in member.protocols}
     if not supported:
         return INCONSISTENT
@@ -96,12 +103,12 @@ def _join_error_code(group: ConsumerGroup, request: m.JoinGroup) -> int:
     return errors.GroupMaxSizeReachedError.code if is_new and len(group.members) >= settings.consumer_max_size else 0
 
 
-def _admit(group: ConsumerGroup, request: m.JoinGroup, member_id: str, step: Step) -> ConsumerMember:
+def _add_member(group: ConsumerGroup, request: m.JoinGroup, member_id: str, step: Step) -> ConsumerMember:
     """Add a new member. A static member under a new id takes its old place at once, as always in the classic
     protocol."""
     holder = group.static.get(request.instance_id or "")
     if holder is not None:
-        return group.replace_static(group.members[holder], member_id, step)
+        return group.replace_static_member(group.members[holder], member_id, step)
     member = ConsumerMember(member_id=member_id, client_id=request.client_id, client_host=request.client_host)
     group.members[member_id] = member
     if request.instance_id is not None:
@@ -115,29 +122,29 @@ def _reconcile(group: ConsumerGroup, member: ConsumerMember, subscription: Subsc
 
     The member has given up all partitions that its request does not name: it joins only after that.
     """
-    holds = by_id(subscription.owned, known)
-    target = group.target(member)
+    holds = topic_names_to_ids(subscription.owned, known)
+    target = group.target_assignment(member)
     # The member also keeps partitions that it held before this group knew of it, if no other member holds them.
     mine = holds & (member.owned | member.revoking)
-    mine |= group.free(member, holds - mine)
+    mine |= group.unowned_partitions(member, holds - mine)
     member.revoking = mine - target
     member.owned = (member.owned | mine) & target
-    group.advance(member)
+    group.advance_member_epoch(member)
 
 
-def _check(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> int:
+def _check_member_generation(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> int:
     code = check_member(group.members, group.static, member_id, instance_id)
     if code:
         return code
     member = group.members[member_id]
-    if not member.classic:
+    if not member.is_classic:
         return UNKNOWN_MEMBER
     return errors.IllegalGenerationError.code if generation != member.epoch else 0
 
 
 def sync(group: ConsumerGroup, request: m.SyncGroup, now: Now) -> m.GroupSynced:
     """Handle a SyncGroup: tell the member what it may consume."""
-    code = _check(group, request.member_id, request.instance_id, request.generation)
+    code = _check_member_generation(group, request.member_id, request.instance_id, request.generation)
     if code:
         return m.GroupSynced(code=code)
     member = group.members[request.member_id]
@@ -150,17 +157,17 @@ def sync(group: ConsumerGroup, request: m.SyncGroup, now: Now) -> m.GroupSynced:
     if not member.revoking:
         member.due = math.inf
     version = read_subscription(protocol.metadata).version
-    assignment = write_assignment(version, by_name(member.owned, group.topics))
+    assignment = write_assignment(version, topic_ids_to_names(member.owned, group.topics))
     return m.GroupSynced(protocol_type=PROTOCOL_TYPE, protocol=protocol.name, assignment=assignment)
 
 
 def heartbeat(group: ConsumerGroup, request: m.HeartbeatGroup, now: Now) -> int:
     """The error code for a heartbeat. The member is told to join again when its assignment has to change."""
-    code = _check(group, request.member_id, request.instance_id, request.generation)
+    code = _check_member_generation(group, request.member_id, request.instance_id, request.generation)
     if not code:
         member = group.members[request.member_id]
         _renew_session(group, member, now)
-        if _has_to_join(group, member):
+        if _needs_rejoin(group, member):
             code = REBALANCING
             if member.due == math.inf:
                 member.due = now.mono + member.rebalance_timeout_ms / 1000
@@ -168,12 +175,12 @@ def heartbeat(group: ConsumerGroup, request: m.HeartbeatGroup, now: Now) -> int:
     return code
 
 
-def _has_to_join(group: ConsumerGroup, member: ConsumerMember) -> bool:
+def _needs_rejoin(group: ConsumerGroup, member: ConsumerMember) -> bool:
     if member.epoch != group.assignment_epoch or member.revoking:
         return True
-    missing = group.target(member) - member.owned
+    missing = group.target_assignment(member) - member.owned
     # Only when all of them are free, so that the member joins again only once.
-    return bool(missing) and group.free(member, missing) == missing
+    return bool(missing) and group.unowned_partitions(member, missing) == missing
 
 
 def _renew_session(group: ConsumerGroup, member: ConsumerMember, now: Now) -> None:
@@ -190,8 +197,8 @@ def leave(group: ConsumerGroup, request: m.LeaveGroup, known: Known, now: Now, s
             member_id = group.static.get(leaving.instance_id, "")
         code = check_member(group.members, group.static, member_id, leaving.instance_id)
         if not code:
-            group.note_cause("left", group.members[member_id], step, leaving.reason)
-            group.remove(group.members[member_id], now, step)
+            group.record_rebalance_cause("left", group.members[member_id], step, leaving.reason)
+            group.remove_member(group.members[member_id], now, step)
             left = True
         results.append(m.LeavingMember(member_id=leaving.member_id, instance_id=leaving.instance_id, code=code))
     if left:

@@ -6,10 +6,10 @@ given to its new owner only when the old owner has reported that it gave the par
 
 A group rebalances in these steps, while its members go on consuming the partitions that they keep:
 
-1. Members, subscriptions or topics change. ``_compute_target`` raises the group epoch, and runs the assignor.
+1. Members, subscriptions or topics change. ``_compute_target_assignment`` raises the group epoch, and runs the assignor.
 2. At a member's next heartbeat, ``_reconcile`` revokes the partitions that are not in the member's target. The member
    must report within its rebalance timeout that it has released them, or it is removed.
-3. Then ``advance`` raises the member's epoch. Each heartbeat gives it the free partitions of its target.
+3. Then ``advance_member_epoch`` raises the member's epoch. Each heartbeat gives it the free partitions of its target.
 
 Invariant: ``member.previous_epoch <= member.epoch <= assignment_epoch <= group_epoch``.
 """
@@ -33,11 +33,11 @@ from ..messages import (
     RebalanceCaused,
     TopicPartitions,
 )
-from ..rules.topic_patterns import Patterns, compiled
+from ..rules.topic_patterns import Patterns, compile_pattern
 from ..settings.sections import GroupsSection
 from .assignors import ASSIGNORS, DEFAULT, Partitions
-from .causes import note_cause
-from .members import ConsumerMember, as_lists, as_set
+from .causes import record_rebalance_cause
+from .members import ConsumerMember, group_by_topic, to_partition_set
 from .records import ConsumerValue, GroupKey, GroupRecord, MemberKey, MemberValue
 from .step import Known, Now, Step
 
@@ -81,12 +81,16 @@ class ConsumerGroup:
         return "Reconciling"
 
     @property
-    def only_classic(self) -> bool:
+    def has_only_classic_members(self) -> bool:
         """Whether the group has members, but none of the consumer protocol. Then it must become a classic group."""
-        return bool(self.members) and all(member.classic for member in self.members.values())
+        return bool(self.members) and all(member.is_classic for member in self.members.values())
 
     def _is_reconciled(self, member: ConsumerMember) -> bool:
-        return member.epoch == self.assignment_epoch and not member.revoking and member.owned == self.target(member)
+        return (
+            member.epoch == self.assignment_epoch
+            and not member.revoking
+            and member.owned == self.target_assignment(member)
+        )
 
     # Heartbeat ------------------------------------------------------------------------------------------------------
 
@@ -100,27 +104,27 @@ class ConsumerGroup:
         if request.member_epoch in (LEAVE, LEAVE_STATIC):
             return self._leave(request, known, now, step)
         joined = request.member_epoch == JOIN
-        member = self._join(request, fresh_id, step) if joined else self._check(request)
+        member = self._join(request, fresh_id, step) if joined else self._validate_member(request)
         before = self.stored_fields(member)
         new_principal, member.principal = member.principal != request.principal, request.principal
         if self._update_member(member, request) or joined:
-            self.note_cause("joined" if joined else "resubscribed", member, step)
-            self.refresh(known, now, step)
+            self.record_rebalance_cause("joined" if joined else "resubscribed", member, step)
+            self.recompute_assignment(known, now, step)
         elif new_principal and member.subscribed_regex:
-            self.topics_changed(known, now, step)
+            self.on_topics_changed(known, now, step)
         self._reconcile(member, request.owned, now)
         member.expires = now.mono + self.settings.consumer_session_timeout_ms / 1000
         self.wake_at(member.expires)
         if joined or self.stored_fields(member) != before:
-            self.save(member, step)
+            self.write_member_record(member, step)
         if request.owned is not None:
-            member.confirmed = as_set(request.owned) == member.owned
+            member.confirmed = to_partition_set(request.owned) == member.owned
         full = request.owned is not None or request.subscribed_topics is not None
         return ConsumerHeartbeatAnswered(
             member_id=member.member_id,
             member_epoch=member.epoch,
             heartbeat_interval_ms=self.settings.consumer_heartbeat_interval_ms,
-            assignment=as_lists(member.owned) if full or not member.confirmed else None,
+            assignment=group_by_topic(member.owned) if full or not member.confirmed else None,
         )
 
     def _join(self, request: ConsumerHeartbeat, fresh_id: str, step: Step) -> ConsumerMember:
@@ -130,11 +134,11 @@ class ConsumerGroup:
             if holder is not None and holder != member_id:
                 old = self.members[holder]
                 # A static member of the classic protocol never says that it leaves.
-                if not old.left and not old.classic:
+                if not old.left and not old.is_classic:
                     raise errors.UnreleasedInstanceIdError(
                         f"instance id {request.instance_id} belongs to member {holder}, which has not left"
                     )
-                return self.replace_static(old, member_id, step)
+                return self.replace_static_member(old, member_id, step)
         member = self.members.get(member_id)
         if member is None:
             if len(self.members) >= self.settings.consumer_max_size:
@@ -153,7 +157,7 @@ class ConsumerGroup:
         member.protocols, member.session_timeout_ms = [], 0
         return member
 
-    def replace_static(self, old: ConsumerMember, member_id: str, step: Step) -> ConsumerMember:
+    def replace_static_member(self, old: ConsumerMember, member_id: str, step: Step) -> ConsumerMember:
         """Give a static member that is back under a new id its old place and partitions (KIP-848)."""
         assert old.instance_id is not None
         del self.members[old.member_id]
@@ -168,9 +172,9 @@ class ConsumerGroup:
         self.static[old.instance_id] = member_id
         return member
 
-    def _check(self, request: ConsumerHeartbeat) -> ConsumerMember:
+    def _validate_member(self, request: ConsumerHeartbeat) -> ConsumerMember:
         member = self.members.get(request.member_id)
-        if member is None or member.left or member.classic:
+        if member is None or member.left or member.is_classic:
             raise errors.UnknownMemberIdError(f"{request.member_id} is not a member of {self.group}")
         if request.instance_id is not None and self.static.get(request.instance_id) != request.member_id:
             raise errors.FencedInstanceIdError(f"instance id {request.instance_id} belongs to another member")
@@ -178,7 +182,7 @@ class ConsumerGroup:
             return member
         # The member lost the answer that raised its epoch: it may repeat its request with the partitions it had then.
         if request.member_epoch == member.previous_epoch and (
-            request.owned is None or as_set(request.owned) <= member.owned | member.revoking
+            request.owned is None or to_partition_set(request.owned) <= member.owned | member.revoking
         ):
             member.confirmed = False
             return member
@@ -197,14 +201,14 @@ class ConsumerGroup:
             raise errors.UnknownMemberIdError(f"{request.member_id} is not a member")
         if request.member_epoch == LEAVE_STATIC:
             member.left = True
-            self.save(member, step)
+            self.write_member_record(member, step)
         else:
-            self.note_cause("left", member, step)
-            self.remove(member, now, step)
+            self.record_rebalance_cause("left", member, step)
+            self.remove_member(member, now, step)
             self.rebalance_after_removal(known, now, step)
         return ConsumerHeartbeatAnswered(member_id=member.member_id, member_epoch=request.member_epoch)
 
-    def remove(self, member: ConsumerMember, now: Now, step: Step) -> None:
+    def remove_member(self, member: ConsumerMember, now: Now, step: Step) -> None:
         """Remove a member. The caller must call ``rebalance_after_removal`` afterwards."""
         del self.members[member.member_id]
         self.targets.pop(member.member_id, None)
@@ -214,11 +218,11 @@ class ConsumerGroup:
         if not self.members:
             self.empty_since_ms = now.wall_ms
 
-    def note_cause(self, cause: Cause, member: ConsumerMember, step: Step, reason: str = "") -> None:
+    def record_rebalance_cause(self, cause: Cause, member: ConsumerMember, step: Step, reason: str = "") -> None:
         """Note that this member ends the group epoch."""
         topics = None if member.subscribed_regex else member.subscribed_topics
-        session_ms = self._session_ms(member)
-        note_cause(
+        session_ms = self._session_timeout_ms(member)
+        record_rebalance_cause(
             step,
             self.group,
             self.group_epoch,
@@ -229,8 +233,8 @@ class ConsumerGroup:
             reason=reason,
         )
 
-    def _session_ms(self, member: ConsumerMember) -> int:
-        return member.session_timeout_ms if member.classic else self.settings.consumer_session_timeout_ms
+    def _session_timeout_ms(self, member: ConsumerMember) -> int:
+        return member.session_timeout_ms if member.is_classic else self.settings.consumer_session_timeout_ms
 
     def _update_member(self, member: ConsumerMember, request: ConsumerHeartbeat) -> bool:
         """Take over what the request says about the member. Returns whether the target may change by it."""
@@ -250,23 +254,23 @@ class ConsumerGroup:
 
     # Target and reconciliation ----------------------------------------------------------------------------------------
 
-    def refresh(self, known: Known, now: Now, step: Step) -> None:
+    def recompute_assignment(self, known: Known, now: Now, step: Step) -> None:
         """Raise the group epoch and compute a new target, because members or their subscriptions have changed."""
-        self._compute_target(self._subscriptions(known), known, now, step)
+        self._compute_target_assignment(self._topics_by_member(known), known, now, step)
 
     def rebalance_after_removal(self, known: Known, now: Now, step: Step) -> None:
         """Compute a new target after members were removed.
 
         A group that is about to become a classic one keeps its epoch, which its members know.
         """
-        if not self.only_classic:
-            self.refresh(known, now, step)
+        if not self.has_only_classic_members:
+            self.recompute_assignment(known, now, step)
 
-    def _subscriptions(self, known: Known) -> dict[str, set[str]]:
-        self.patterns.keep(m.subscribed_regex for m in self.members.values() if m.subscribed_regex)
-        return {m.member_id: self._subscription(m, known) for m in self.members.values()}
+    def _topics_by_member(self, known: Known) -> dict[str, set[str]]:
+        self.patterns.retain_only(m.subscribed_regex for m in self.members.values() if m.subscribed_regex)
+        return {m.member_id: self._member_topics(m, known) for m in self.members.values()}
 
-    def _compute_target(self, wanted: Mapping[str, set[str]], known: Known, now: Now, step: Step) -> None:
+    def _compute_target_assignment(self, wanted: Mapping[str, set[str]], known: Known, now: Now, step: Step) -> None:
         self.topics = {name: known[name] for names in wanted.values() for name in names}
         self.group_epoch += 1
         self.assignor = self._elect_assignor()
@@ -276,30 +280,30 @@ class ConsumerGroup:
             self.targets,
         )
         self.assignment_epoch = self.group_epoch
-        step.records.append(GroupRecord(GroupKey(self.group), self._value(now)))
+        step.records.append(GroupRecord(GroupKey(self.group), self._record_value(now)))
 
-    def topics_changed(self, known: Known, now: Now, step: Step) -> None:
+    def on_topics_changed(self, known: Known, now: Now, step: Step) -> None:
         """Compute a new target if topics of this group were created, deleted, given more partitions or denied."""
         if not self.members:
             return
-        wanted = self._subscriptions(known)
+        wanted = self._topics_by_member(known)
         topics = {name: known[name] for names in wanted.values() for name in names}
         if topics != self.topics or (self.may_describe is not None and self._has_denied_target(wanted)):
             step.causes.append(RebalanceCaused(group=self.group, generation=self.group_epoch, cause="topics"))
-            self._compute_target(wanted, known, now, step)
+            self._compute_target_assignment(wanted, known, now, step)
 
     def _has_denied_target(self, wanted: Mapping[str, set[str]]) -> bool:
         """Whether a member's target has a topic that only other members may still describe."""
         names = {topic_id: name for name, (topic_id, _) in self.topics.items()}
         return any(names.get(partition[0]) not in wanted[m] for m in wanted for partition in self.targets.get(m, ()))
 
-    def _subscription(self, member: ConsumerMember, known: Known) -> set[str]:
+    def _member_topics(self, member: ConsumerMember, known: Known) -> set[str]:
         names = {name for name in member.subscribed_topics if name in known}
         if member.subscribed_regex:
-            names |= self._visible(member, self.patterns.matching(member.subscribed_regex, known))
+            names |= self._describable_topics(member, self.patterns.matching_topics(member.subscribed_regex, known))
         return names
 
-    def _visible(self, member: ConsumerMember, names: frozenset[str]) -> frozenset[str]:
+    def _describable_topics(self, member: ConsumerMember, names: frozenset[str]) -> frozenset[str]:
         """Those of a pattern's topics that the member may describe. A member of an unknown user gets no new topic."""
         may_describe, host = self.may_describe, member.client_host.removeprefix("/")
         if may_describe is None:
@@ -316,29 +320,31 @@ class ConsumerGroup:
         """Move the member towards its target: first it gives up, then it reaches the epoch, then it takes what is
         free."""
         if member.revoking:
-            if reported is None or as_set(reported) & member.revoking:
+            if reported is None or to_partition_set(reported) & member.revoking:
                 return
             member.revoking, member.due = set(), math.inf
-        surplus = member.owned - self.target(member)
+        surplus = member.owned - self.target_assignment(member)
         if surplus:
             member.revoking = surplus
-            member.own(member.owned - surplus)
+            member.set_owned_partitions(member.owned - surplus)
             member.due = now.mono + member.rebalance_timeout_ms / 1000
             self.wake_at(member.due)
             return
-        self.advance(member)
+        self.advance_member_epoch(member)
 
-    def target(self, member: ConsumerMember) -> Partitions:
+    def target_assignment(self, member: ConsumerMember) -> Partitions:
         """The partitions that the member shall own."""
         return self.targets.get(member.member_id, set())
 
-    def advance(self, member: ConsumerMember) -> None:
+    def advance_member_epoch(self, member: ConsumerMember) -> None:
         """Raise the member to the epoch of its target, and give it what no other member holds of that target."""
         if member.epoch != self.assignment_epoch:
             member.previous_epoch, member.epoch = member.epoch, self.assignment_epoch
-        member.own(member.owned | self.free(member, self.target(member) - member.owned))
+        member.set_owned_partitions(
+            member.owned | self.unowned_partitions(member, self.target_assignment(member) - member.owned)
+        )
 
-    def free(self, member: ConsumerMember, partitions: Partitions) -> Partitions:
+    def unowned_partitions(self, member: ConsumerMember, partitions: Partitions) -> Partitions:
         """Those of the partitions that no other member holds."""
         if not partitions:
             return set()
@@ -359,7 +365,7 @@ class ConsumerGroup:
         member = self.members.get(member_id)
         if member is None or member.left or epoch > member.epoch:
             return code
-        held = all(member.held_since((offset.topic_id, offset.partition), epoch) for offset in offsets)
+        held = all(member.has_held_since((offset.topic_id, offset.partition), epoch) for offset in offsets)
         return 0 if held else code
 
     def check_member(self, member_id: str, epoch: int) -> int:
@@ -369,22 +375,22 @@ class ConsumerGroup:
             return errors.UnknownMemberIdError.code
         if epoch == member.epoch and not member.left:
             return 0
-        return errors.IllegalGenerationError.code if member.classic else errors.StaleMemberEpochError.code
+        return errors.IllegalGenerationError.code if member.is_classic else errors.StaleMemberEpochError.code
 
     # Timers, log ------------------------------------------------------------------------------------------------------
 
     def wake_at(self, when: float) -> None:
-        """Have ``elapsed`` called at this time at the latest."""
+        """Have ``on_timer`` called at this time at the latest."""
         self.deadline = min(self.deadline, when)
 
-    def elapsed(self, known: Known, now: Now, step: Step) -> None:
+    def on_timer(self, known: Known, now: Now, step: Step) -> None:
         """Remove members whose session has lapsed, and those that did not give up partitions in time."""
         if now.mono < self.deadline:
             return
         gone = [m for m in self.members.values() if min(m.expires, m.due) <= now.mono]
         for member in gone:
-            self.note_cause("expired" if member.expires <= member.due else "late", member, step)
-            self.remove(member, now, step)
+            self.record_rebalance_cause("expired" if member.expires <= member.due else "late", member, step)
+            self.remove_member(member, now, step)
         if gone:
             self.rebalance_after_removal(known, now, step)
         self.pending = {member_id: until for member_id, until in self.pending.items() if until > now.mono}
@@ -406,24 +412,24 @@ class ConsumerGroup:
             member.session_timeout_ms,
         )
 
-    def save(self, member: ConsumerMember, step: Step) -> None:
+    def write_member_record(self, member: ConsumerMember, step: Step) -> None:
         """Write the member's record to the log."""
-        step.records.append(GroupRecord(MemberKey(self.group, member.member_id), member.value()))
+        step.records.append(GroupRecord(MemberKey(self.group, member.member_id), member.record_value()))
 
-    def _value(self, now: Now) -> ConsumerValue:
+    def _record_value(self, now: Now) -> ConsumerValue:
         return ConsumerValue(
             group_epoch=self.group_epoch,
             assignment_epoch=self.assignment_epoch,
             time_ms=now.wall_ms,
             assignor=self.assignor,
-            targets={member: as_lists(partitions) for member, partitions in self.targets.items()},
+            targets={member: group_by_topic(partitions) for member, partitions in self.targets.items()},
             topics=self.topics,
         )
 
     def replay(self, value: ConsumerValue) -> None:
         self.group_epoch, self.assignment_epoch = value.group_epoch, value.assignment_epoch
         self.assignor, self.topics = value.assignor, value.topics
-        self.targets = {member: as_set(lists) for member, lists in value.targets.items()}
+        self.targets = {member: to_partition_set(lists) for member, lists in value.targets.items()}
         self.empty_since_ms = value.time_ms
 
     def replay_member(self, member_id: str, value: MemberValue | None) -> None:
@@ -433,17 +439,17 @@ class ConsumerGroup:
         if value is None:
             self.members.pop(member_id, None)
             return
-        self.members[member_id] = ConsumerMember.of(member_id, value)
+        self.members[member_id] = ConsumerMember.from_record(member_id, value)
         if value.instance_id is not None:
             self.static[value.instance_id] = member_id
 
-    def loaded(self, now: Now) -> None:
+    def on_loaded(self, now: Now) -> None:
         """Start the clocks after the log is read.
 
         Each member has a whole session, and a whole rebalance timeout if it is giving up partitions.
         """
         for member in self.members.values():
-            member.expires = now.mono + self._session_ms(member) / 1000
+            member.expires = now.mono + self._session_timeout_ms(member) / 1000
             if member.revoking:
                 member.due = now.mono + member.rebalance_timeout_ms / 1000
             self.wake_at(min(member.expires, member.due))
@@ -453,7 +459,7 @@ class ConsumerGroup:
             GroupRecord(GroupKey(self.group), None)
         ]
 
-    def subscribed(self) -> frozenset[str]:
+    def subscribed_topic_names(self) -> frozenset[str]:
         return frozenset(self.topics)
 
     def describe(self) -> GroupDescribed:
@@ -467,7 +473,7 @@ class ConsumerGroup:
             assignor=self.assignor,
             group_epoch=self.group_epoch,
             assignment_epoch=self.assignment_epoch,
-            members=[member.described(self.target(member), names) for member in self.members.values()],
+            members=[member.describe(self.target_assignment(member), names) for member in self.members.values()],
         )
 
 
@@ -492,7 +498,7 @@ def check_heartbeat(request: ConsumerHeartbeat) -> None:
         )
     if request.subscribed_regex:
         try:
-            compiled(request.subscribed_regex)
+            compile_pattern(request.subscribed_regex)
         except ValueError as error:
             raise errors.InvalidRegularExpressionError(
                 f"pattern {request.subscribed_regex[:200]!r}: {error}"

@@ -14,7 +14,7 @@ import math
 from collections.abc import Callable
 from functools import partial
 
-from logeion.log.steps import Steps, aside
+from logeion.log.steps import Steps, run_in_thread
 from logeion.wire import errors
 from logeion.wire.records import Record
 
@@ -69,7 +69,7 @@ class GroupService(Component):
         super().__init__(system.loop)
         self.machine = machine
         self.leaving: bool = False
-        self._state = machine.entry().state if machine.exists else "Empty"
+        self._state = machine.list_entry().state if machine.exists else "Empty"
         self._system = system
         self._writer, self._index, self._store = writer, index, store
         self._went_idle, self._on_state, self._on_event = went_idle, on_state, on_event
@@ -86,7 +86,7 @@ class GroupService(Component):
         # Fetches that the index must answer, and commits that the partition has refused.
         self._referred: dict[Token, m.FetchOffsets] = {}
         self._refused: set[Token] = set()
-        self._alarm = StallAlarm(self.loop, self._on_timer, self._stalled)
+        self._alarm = StallAlarm(self.loop, self._on_timer, self._on_stall)
         # For how long this Coordinator has not run, in all.
         self._stalled_s = 0.0
         self._settling = self._topics_due = False
@@ -100,18 +100,18 @@ class GroupService(Component):
 
     def start(self, *, upkeep: bool = False) -> None:
         """Start the clocks of the loaded group; requests may come now. With ``upkeep`` it ends once it is idle."""
-        self.machine.loaded(self.now())
+        self.machine.on_loaded(self.now())
         self._set_timer()
-        self._settle_later()
+        self._resolve_in_doubt_later()
         if upkeep:
             self._touched = -math.inf
-        self.after(0.0 if upkeep else self._idle_s, self._deciding.call, self._check_idle)
+        self.call_later(0.0 if upkeep else self._idle_s, self._deciding.add_call, self._stop_if_idle)
 
     # Requests
 
-    def take(self, lane: Lane, request: int, message: Request | m.ListGroups) -> None:
+    def queue_request(self, lane: Lane, request: int, message: Request | m.ListGroups) -> None:
         """Take a request from a gateway."""
-        if self._deciding.jobs >= WAITING_MAX:
+        if self._deciding.job_count >= WAITING_MAX:
             reason = f"{WAITING_MAX} requests wait at this coordinator; ask again later"
             lane.reply(request, m.Refused(code=errors.CoordinatorLoadInProgressError.code, reason=reason))
         else:
@@ -125,7 +125,7 @@ class GroupService(Component):
             return
         if isinstance(message, m.ListGroups):
             # A list is no use of the group, so it does not keep an idle Coordinator running.
-            listed = m.GroupsListed(groups=[self.machine.entry()] if self.machine.exists else [])
+            listed = m.GroupsListed(groups=[self.machine.list_entry()] if self.machine.exists else [])
             # After a refusal the gateway lists the entry of the index.
             lane.reply(request, self._writer.refusal or listed)
             return
@@ -135,88 +135,90 @@ class GroupService(Component):
             lane.reply(request, self._writer.refusal)
             return
         if isinstance(message, m.ConsumerHeartbeat) and message.subscribed_regex:
-            yield from self.machine.match_ahead(self.machine.topics, message.subscribed_regex)
+            yield from self.machine.prematch_topic_patterns(self.machine.topics, message.subscribed_regex)
         token = next(self._tokens)
         self._waiting[token] = (lane, request)
         if served_if_held:
             self._served_if_held[token] = message
         now = self.now()
         self._touched = self.loop.time()
-        if isinstance(message, m.FetchOffsets) and self.machine.offsets.doubts(message.partitions):
+        if isinstance(message, m.FetchOffsets) and self.machine.offsets.is_any_in_doubt(message.partitions):
             self._referred[token] = message
-        decide = partial(self.machine.handle, token, message, now, self._fresh_id(message))
-        self.follow((yield from aside(decide, long=self.machine.takes_long(message))))
+        decide = partial(self.machine.handle, token, message, now, self._new_member_id(message))
+        self.apply_step((yield from run_in_thread(decide, long=self.machine.may_take_long(message))))
         if isinstance(message, (m.JoinGroup, m.LeaveGroup)):
-            self._note_state()
+            self._report_state_change()
         if isinstance(message, m.DeleteGroup) and not self.machine.exists:
             # Deleting many groups must not leave as many processes waiting to be idle.
             self._touched = -math.inf
-            self._check_idle()
+            self._stop_if_idle()
 
-    def topics_changed(self, newest: Callable[[], Known]) -> None:
+    def on_topics_changed(self, newest: Callable[[], Known]) -> None:
         """Take over the topics that ``newest`` returns when the earlier decisions are made."""
         if not self._topics_due:
             self._topics_due = True
-            self._deciding.add(self._take_topics(newest))
+            self._deciding.add(self._apply_newest_topics(newest))
 
-    def _take_topics(self, newest: Callable[[], Known]) -> Steps[None]:
+    def _apply_newest_topics(self, newest: Callable[[], Known]) -> Steps[None]:
         self._topics_due = False
         topics = newest()
-        yield from self.machine.match_ahead(topics)
-        decide = partial(self.machine.topics_changed, topics, self.now())
-        self.follow((yield from aside(decide, long=self.machine.takes_long())))
+        yield from self.machine.prematch_topic_patterns(topics)
+        decide = partial(self.machine.on_topics_changed, topics, self.now())
+        self.apply_step((yield from run_in_thread(decide, long=self.machine.may_take_long())))
 
-    def topics_gone(self, topic_ids: list[str]) -> None:
+    def on_topics_deleted(self, topic_ids: list[str]) -> None:
         """Drop the positions in these deleted topics."""
         self._deciding.add(self._drop_positions(topic_ids))
 
     def _drop_positions(self, topic_ids: list[str]) -> Steps[None]:
-        decide = partial(self.machine.topics_gone, set(topic_ids))
-        self.follow((yield from aside(decide, long=len(self.machine.offsets.committed) > MANY)))
+        decide = partial(self.machine.on_topics_deleted, set(topic_ids))
+        self.apply_step((yield from run_in_thread(decide, long=len(self.machine.offsets.committed) > MANY)))
 
-    def _note_state(self, *, written: bool = False) -> None:
-        state = self.machine.entry().state
+    def _report_state_change(self, *, written: bool = False) -> None:
+        state = self.machine.list_entry().state
         if state != self._state and (self.machine.exists or written):
             self._state = state
             self._on_state(state)
 
-    def _fresh_id(self, message: Request) -> str:
+    def _new_member_id(self, message: Request) -> str:
         """An unused member id, as Kafka makes it: the instance's or the client's name, and a random part."""
         if isinstance(message, m.JoinGroup):
             return f"{message.instance_id or message.client_id}-{self._system.new_id()}"
         return self._system.new_id() if isinstance(message, m.ConsumerHeartbeat) else ""
 
-    def follow(self, step: Step) -> None:
+    def apply_step(self, step: Step) -> None:
         """Append the records of this step, and send its answers once they are committed."""
         for cause in step.causes:
             self._on_event(cause)
         if step.expired is not None:
             self._on_event(step.expired)
         if step.records and type(step.records[-1].key) is not OffsetKey:
-            self._note_state(written=True)
-        self._line.add(self._carry_out(step))
+            self._report_state_change(written=True)
+        self._line.add(self._write_and_reply(step))
         if step.pending is not None:
-            self._settle_later()
+            self._resolve_in_doubt_later()
         self._set_timer()
 
-    def _carry_out(self, step: Step) -> Steps[None]:
+    def _write_and_reply(self, step: Step) -> Steps[None]:
         if step.records:
-            self._writer.write((yield from self._encode(step.records)))
+            self._writer.write((yield from self._encode_records(step.records)))
             if {type(record.key) for record in step.records} != {OffsetKey}:
                 self._membership_batch = self._writer.made
         if (pending := step.pending) is not None:
             # A transaction shows that the feature is finalised. No tombstone of the migration may abort with it.
-            yield from self._migrate()
-            records = yield from self._encode(pending.records)
-            self._writer.write(records, pending.transaction, partial(self._note_refused, pending.token))
+            yield from self._write_migrated_records()
+            records = yield from self._encode_records(pending.records)
+            self._writer.write(records, pending.transaction, partial(self._mark_refused, pending.token))
         for token, reply in step.replies:
-            self._writer.when_committed(partial(self._answer, token, reply), partial(self._answer_held, token, reply))
+            self._writer.call_when_committed(
+                partial(self._send_reply, token, reply), partial(self._reply_while_write_held, token, reply)
+            )
 
-    def _note_refused(self, token: Token) -> None:
+    def _mark_refused(self, token: Token) -> None:
         if token in self._waiting:
             self._refused.add(token)
 
-    def _answer_held(self, token: Token, reply: m.Message, refusal: m.Refused) -> None:
+    def _reply_while_write_held(self, token: Token, reply: m.Message, refusal: m.Refused) -> None:
         """Answer in place of a ``reply`` that waits for a held batch. The answer shows only what is committed."""
         message = self._served_if_held.get(token)
         self._referred.pop(token, None)
@@ -224,18 +226,18 @@ class GroupService(Component):
         if isinstance(message, READS) and not fetch_failed:
 
             def on_reply(found: m.AnyMessage | LaneError) -> None:
-                self._answer(token, refusal if isinstance(found, LaneError) else found)
+                self._send_reply(token, refusal if isinstance(found, LaneError) else found)
 
             self._index.call(message, on_reply=on_reply, timeout_s=INDEX_S)
         elif message is not None and self._membership_batch <= self._writer.done:
-            self._answer(token, reply)
+            self._send_reply(token, reply)
         else:
-            self._answer(token, refusal)
+            self._send_reply(token, refusal)
 
-    def _answer(self, token: Token, reply: m.Message) -> None:
+    def _send_reply(self, token: Token, reply: m.Message) -> None:
         fetch = self._referred.pop(token, None)
         if fetch is not None and isinstance(reply, m.OffsetsFetched) and not reply.code:
-            self._ask_index(fetch, lambda found: self._answer(token, found))
+            self._fetch_offsets_from_index(fetch, lambda found: self._send_reply(token, found))
             return
         if token in self._refused:
             self._refused.remove(token)
@@ -246,51 +248,55 @@ class GroupService(Component):
 
     # Positions in doubt
 
-    def _ask_index(self, fetch: m.FetchOffsets, then: Callable[[m.OffsetsFetched], None]) -> None:
+    def _fetch_offsets_from_index(self, fetch: m.FetchOffsets, then: Callable[[m.OffsetsFetched], None]) -> None:
         def on_reply(reply: m.AnyMessage | LaneError) -> None:
             again = m.OffsetsFetched(code=errors.CoordinatorLoadInProgressError.code)
             then(reply if isinstance(reply, m.OffsetsFetched) else again)
 
         self._index.call(fetch, on_reply=on_reply, timeout_s=INDEX_S)
 
-    def _settle_later(self) -> None:
+    def _resolve_in_doubt_later(self) -> None:
         if self.machine.offsets.in_doubt and not self._settling:
             self._settling = True
-            self._line.add(self._plan_settling(dict(self.machine.offsets.in_doubt)))
+            self._line.add(self._start_in_doubt_timer(dict(self.machine.offsets.in_doubt)))
 
-    def _plan_settling(self, asked: dict[tuple[str, int], OffsetValue]) -> Steps[None]:
+    def _start_in_doubt_timer(self, asked: dict[tuple[str, int], OffsetValue]) -> Steps[None]:
         """A job behind those that put these writes into batches."""
         yield None
-        self.after(SETTLE_S, self._deciding.call, partial(self._settle, asked, self._writer.made))
+        self.call_later(
+            SETTLE_S, self._deciding.add_call, partial(self._resolve_in_doubt_offsets, asked, self._writer.made)
+        )
 
-    def _settle(self, asked: dict[tuple[str, int], OffsetValue], made: int) -> None:
+    def _resolve_in_doubt_offsets(self, asked: dict[tuple[str, int], OffsetValue], made: int) -> None:
         """Ask the index about these writes, which are in the batches up to ``made``."""
         if self._writer.done >= made:
             fetch = m.FetchOffsets(group=self.machine.group, partitions=list(asked), require_stable=True)
-            settle = self.machine.offsets.settle
-            self._ask_index(fetch, lambda found: self._deciding.call(partial(settle, asked, found.offsets)))
+            settle = self.machine.offsets.resolve_in_doubt
+            self._fetch_offsets_from_index(
+                fetch, lambda found: self._deciding.add_call(partial(settle, asked, found.offsets))
+            )
         self._settling = False
-        self._settle_later()
+        self._resolve_in_doubt_later()
 
     # The log
 
-    def migrate(self) -> None:
+    def migrate_to_kafka_format(self) -> None:
         """Rewrite the group's msgpack records, and write Kafka's format from now on. A second call does nothing."""
-        self._line.add(self._migrate())
+        self._line.add(self._write_migrated_records())
 
-    def _migrate(self) -> Steps[None]:
-        for stored in self._store.migrate():
-            self._writer.write([part.record() for part in stored])
+    def _write_migrated_records(self) -> Steps[None]:
+        for stored in self._store.migrate_to_kafka_format():
+            self._writer.write([part.to_record() for part in stored])
             yield None
 
-    def _encode(self, records: list[GroupRecord]) -> Steps[list[Record]]:
+    def _encode_records(self, records: list[GroupRecord]) -> Steps[list[Record]]:
         encoded: list[Record] = []
         for number, record in enumerate(records, 1):
             if self.machine.partitions > MANY and isinstance(record.value, (ConsumerValue, MemberValue)):
-                stored = yield from aside(partial(self._store.write, record))
+                stored = yield from run_in_thread(partial(self._store.encode_changes, record))
             else:
-                stored = self._store.write(record)
-            encoded += [part.record() for part in stored]
+                stored = self._store.encode_changes(record)
+            encoded += [part.to_record() for part in stored]
             if not number % STEP_RECORDS:
                 yield None
         return encoded
@@ -301,34 +307,38 @@ class GroupService(Component):
         # Without the microsecond, rounding could make the alarm too early again and again.
         self._alarm.set(self.machine.deadline + self._stalled_s + 1e-6)
 
-    def _stalled(self, seconds: float) -> None:
+    def _on_stall(self, seconds: float) -> None:
         self._stalled_s += seconds
 
     def _on_timer(self) -> None:
-        self._deciding.add(self._elapsed(self.now()))
+        self._deciding.add(self._process_timeouts(self.now()))
 
-    def _elapsed(self, now: Now) -> Steps[None]:
+    def _process_timeouts(self, now: Now) -> Steps[None]:
         """``now`` is when the timer went off: heartbeats that have come since then still wait in the line."""
         if now.mono < self.machine.deadline:
             self._set_timer()
         else:
-            self.follow((yield from aside(partial(self.machine.elapsed, now), long=self.machine.takes_long())))
+            self.apply_step(
+                (yield from run_in_thread(partial(self.machine.on_timer, now), long=self.machine.may_take_long()))
+            )
 
-    def _check_idle(self) -> None:
+    def _stop_if_idle(self) -> None:
         """End this service when the group has been idle for a while, after dropping what is past its retention."""
         if self.leaving:
             return
         rest = self._touched + self._idle_s - self.loop.time()
         if rest > 0 or not self.machine.idle:
             backoff_s = min(self.loop.time() - self._began, self._grace_s) if not self.machine.idle else 0.0
-            self.after(max(min(rest, self._idle_s), self._idle_s / 4, backoff_s), self._deciding.call, self._check_idle)
+            self.call_later(
+                max(min(rest, self._idle_s), self._idle_s / 4, backoff_s), self._deciding.add_call, self._stop_if_idle
+            )
             return
         self.leaving = True
-        self.follow(self.machine.expire(self.now()))
-        self._leave()
+        self.apply_step(self.machine.expire_offsets(self.now()))
+        self._stop_when_drained()
 
-    def _leave(self) -> None:
-        if self._writer.done == self._writer.made and not self._waiting and not self._line.jobs:
+    def _stop_when_drained(self) -> None:
+        if self._writer.done == self._writer.made and not self._waiting and not self._line.job_count:
             self._went_idle()
         else:
-            self.after(0.01 if self._writer.refusal is None else 1.0, self._leave)
+            self.call_later(0.01 if self._writer.refusal is None else 1.0, self._stop_when_drained)

@@ -16,10 +16,10 @@ from sortedcontainers import SortedList
 
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, read_header
 from logeion.wire.compression import SNAPPY, compress, decompress
-from logeion.wire.records import batch_records
+from logeion.wire.records import decode_batch_records
 
-from .kafka_schemas import usual_commit
-from .stored import UNREADABLE, Stored, checked_key
+from .kafka_schemas import plain_commit_group
+from .stored import UNREADABLE, Stored, validate_and_decode_key
 
 # A new group is compressed when this number of newer groups has appeared.
 NEW_GROUPS = 1_000
@@ -62,14 +62,14 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
 
     def __getitem__(self, group: str) -> Mapping[bytes, Stored]:
         records = self._groups[group]
-        return _decompress_records(records) if isinstance(records, bytes) else self.edit(group)
+        return _decompress_records(records) if isinstance(records, bytes) else self.mutable_records(group)
 
     def names_after(self, group: str | None) -> Iterator[str]:
         """The names that follow this one; all for None."""
         names: Iterator[str] = self._names.irange(group, inclusive=(False, False))
         return names
 
-    def edit(self, group: str) -> dict[bytes, Stored]:
+    def mutable_records(self, group: str) -> dict[bytes, Stored]:
         """The group's records, which the caller may change until the next call. Adds an unknown group."""
         records = self._groups.get(group)
         if records is None or isinstance(records, tuple):
@@ -83,14 +83,14 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
             records = self._groups[group] = _decompress_records(records)
         return records
 
-    def note_write(self, group: str) -> None:
+    def mark_recently_written(self, group: str) -> None:
         """Make this group the newest of ``latest``."""
         self.latest[group] = None
         self.latest.move_to_end(group)
         if len(self.latest) > LATEST_GROUPS:
             self.latest.popitem(last=False)
 
-    def defer(self, batch: memoryview, header: BatchHeader) -> bool:
+    def defer_decoding(self, batch: memoryview, header: BatchHeader) -> bool:
         """Keep this batch of a replay undecoded until its group is read. False: the caller must apply the batch.
 
         The group may then turn out to have no records.
@@ -107,18 +107,18 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
         if not earlier:
             self._names.add(group)
         self._groups[group] = (*earlier, compress(SNAPPY, data))
-        self.note_write(group)
+        self.mark_recently_written(group)
         return True
 
     def _decode_batches(self, batches: tuple[bytes, ...]) -> dict[bytes, Stored]:
         records = {}
         for compressed in batches:
             batch = decompress(SNAPPY, compressed, DEFERRED_BYTES)
-            for record in batch_records(batch, read_header(batch), max_bytes=DEFERRED_BYTES):
-                stored = Stored.of(record)
+            for record in decode_batch_records(batch, read_header(batch), max_bytes=DEFERRED_BYTES):
+                stored = Stored.from_record(record)
                 try:
-                    if usual_commit(stored.key, stored.value) is None:
-                        checked_key(stored)
+                    if plain_commit_group(stored.key, stored.value) is None:
+                        validate_and_decode_key(stored)
                 except UNREADABLE as error:
                     self.skipped.append(f"the record at offset {record.offset} is skipped: {error}")
                 else:

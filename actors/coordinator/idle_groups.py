@@ -19,10 +19,10 @@ from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt
 from ..settings.sections import GroupsSection
 from .classic import ClassicGroup
 from .consumer import ConsumerGroup
-from .kafka_schemas import usual_commit_time
+from .kafka_schemas import plain_commit_time
 from .machine import GroupMachine
 from .share import SHARE
-from .stored import Stored, assemble, is_msgpack
+from .stored import Stored, assemble_group_records, is_msgpack
 
 IDLE_MS = 7 * 24 * 3600 * 1000
 IDLE_MAX = 50_000
@@ -81,14 +81,14 @@ def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: C
     """The summary of these records. ``machine`` is a new one, and gets only the records that must be decoded."""
     times, topic_ids, others = [], set(), []
     for record in settled:
-        if (time_ms := usual_commit_time(record.key, record.value)) is None:
+        if (time_ms := plain_commit_time(record.key, record.value)) is None:
             others.append(record)
         else:
             times.append(time_ms)
             topic_ids.add(record.extra.hex())
-    machine.restore(assemble(others), assemble(pending))
+    machine.restore(assemble_group_records(others), assemble_group_records(pending))
     times += [value.commit_time_ms for value in machine.offsets.committed.values()]
-    group, entry, runs, left_ms = machine.membership, machine.entry(), UNKNOWN, 0
+    group, entry, runs, left_ms = machine.membership, machine.list_entry(), UNKNOWN, 0
     if isinstance(group, (ClassicGroup, ConsumerGroup)):
         epoch = group.generation if isinstance(group, ClassicGroup) else group.group_epoch
         runs, left_ms = ONCE if epoch <= _EPOCH_AFTER_ONE_RUN else REPEATEDLY, group.empty_since_ms
@@ -108,14 +108,14 @@ def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: C
     return Summary(traits, max([left_ms, *times]), max(left_ms, min(times, default=0)))
 
 
-def idle_limit(settings: GroupsSection) -> int:
+def max_idle_groups(settings: GroupsSection) -> int:
     """The most idle groups of the cluster. A retention that the operator has chosen wins over the default limit."""
     is_default = settings.offsets_retention_ms == GroupsSection().offsets_retention_ms
     return settings.idle_max or (IDLE_MAX if is_default else sys.maxsize)
 
 
 class Survey:
-    """One pass over all groups, at the time ``now_ms``. Call ``add`` for each, and then ``finish``.
+    """One pass over all groups, at the time ``now_ms``. Call ``add`` for each, and then ``choose_surplus_groups``.
 
     Each of the offsets topic's ``partitions`` has an equal share of the limits.
     """
@@ -126,7 +126,7 @@ class Survey:
         self.surplus: dict[str, Summary] = {}
         """The groups that must go, if they still have this summary."""
         self.warning: str = ""
-        self._limit, self._now_ms = math.ceil(idle_limit(settings) / partitions), now_ms
+        self._limit, self._now_ms = math.ceil(max_idle_groups(settings) / partitions), now_ms
         self._recent_max = math.ceil(LISTED_RECENT / partitions)
         self._count = 0
         # Two heaps. The group that is least likely to return comes first.
@@ -145,12 +145,12 @@ class Survey:
         elif is_receipt(group) or group.startswith(REDRIVE_PREFIX):
             self.unlisted[group] = summary
         else:
-            self._count += _weight(summary)
+            self._count += _group_weight(summary)
             # One run of several members looks like several runs. Such old groups must not displace a monthly job.
             is_expected = summary.traits.runs != ONCE and self._now_ms - summary.used_ms <= MONTH_MS
             heapq.heappush(self._idle, (is_expected, summary.traits.runs, summary.used_ms, group, summary))
 
-    def finish(self) -> Steps[None]:
+    def choose_surplus_groups(self) -> Steps[None]:
         """Choose among the idle groups."""
         if self._count > WARNING_SHARE * self._limit:
             self.warning = (
@@ -163,10 +163,10 @@ class Survey:
             self.unlisted[group] = summary
             if self._count > self._limit:
                 self.surplus[group] = summary
-                self._count -= _weight(summary)
+                self._count -= _group_weight(summary)
             yield None
         self._idle, self._recent = [], []
 
 
-def _weight(summary: Summary) -> int:
+def _group_weight(summary: Summary) -> int:
     return math.ceil(summary.traits.offsets / OFFSETS_PER_COUNT)

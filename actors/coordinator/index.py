@@ -13,10 +13,10 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from logeion.log.steps import Steps, T, aside
+from logeion.log.steps import Steps, T, run_in_thread
 from logeion.wire.batch import BatchHeader
 from logeion.wire.markers import read_marker, skip_markers
-from logeion.wire.records import batch_records
+from logeion.wire.records import decode_batch_records
 
 from ..messages import (
     Assignee,
@@ -34,13 +34,21 @@ from ..storage.tail import BATCH_BYTES_MAX
 from .assignees import list_classic_assignees, make_assignee
 from .group_table import GroupTable
 from .idle_groups import ONCE, Summary, Survey, summarise_group
-from .kafka_schemas import usual_commit
+from .kafka_schemas import plain_commit_group
 from .machine import GroupMachine
 from .pending import Pending
 from .records import ClassicValue, MemberKey, MemberValue, OffsetKey, OffsetValue, ShareValue
 from .share import SHARE
 from .step import Now
-from .stored import LARGE_GROUP, UNREADABLE, GroupStore, Stored, assemble, checked_key, keys_of
+from .stored import (
+    LARGE_GROUP,
+    UNREADABLE,
+    GroupStore,
+    Stored,
+    assemble_group_records,
+    stored_key_variants,
+    validate_and_decode_key,
+)
 from .watch import EMPTY_GROUPS_MAX, GroupWatch
 
 # Records read for one page of positions.
@@ -50,7 +58,7 @@ PAGE_GROUPS = 400
 
 
 class GroupIndex:
-    """The groups of one partition. ``take`` gets its batches in order; requests only read."""
+    """The groups of one partition. ``apply_batch`` gets its batches in order; requests only read."""
 
     def __init__(self, settings: GroupsSection) -> None:
         self.settings = settings
@@ -71,78 +79,80 @@ class GroupIndex:
         # The groups whose members the present batch changes.
         self._regrouped: set[str] = set()
 
-    def skip_batches(self, data: memoryview, at: int) -> int:
+    def skip_irrelevant_markers(self, data: memoryview, at: int) -> int:
         """Where to go on in ``data``, from the batch at ``at``. Markers change nothing while no transaction is open.
 
         Compaction leaves a day of markers, which may be a million for one processor.
         """
         return at if self._pending else skip_markers(data, at)
 
-    def take(self, batch: memoryview, header: BatchHeader) -> list[str]:
+    def apply_batch(self, batch: memoryview, header: BatchHeader) -> list[str]:
         """Take over one batch. Returns a message for each record that was skipped.
 
         A later version may have written such a record. Skipping the record keeps the other groups readable.
         """
         if header.is_control:
             # Compaction keeps a marker for a day longer than its records.
-            marker = read_marker(batch, header) if self._pending.is_open(header.producer_id) else None
+            marker = read_marker(batch, header) if self._pending.has_open_transaction(header.producer_id) else None
             if marker is not None:
-                self.end(header.producer_id, marker.commit)
+                self.end_transaction(header.producer_id, marker.commit)
             return []
         producer_id = header.producer_id if header.is_transactional else None
         skipped = []
-        for record in batch_records(batch, header, max_bytes=BATCH_BYTES_MAX):
+        for record in decode_batch_records(batch, header, max_bytes=BATCH_BYTES_MAX):
             try:
-                self.apply(Stored.of(record), producer_id)
+                self.apply_record(Stored.from_record(record), producer_id)
             except UNREADABLE as error:
                 skipped.append(f"the record at offset {record.offset} is skipped: {error}")
         while self._regrouped:
             group = self._regrouped.pop()
-            if self.watch.lacks_visitors(group) and len(self._settled(group)) <= LARGE_GROUP:
-                self.watch.note_visitors(self._positions(group))
+            if self.watch.lacks_recent_assignees(group) and len(self._committed_records(group)) <= LARGE_GROUP:
+                self.watch.record_recent_assignees(self._decode_positions(group))
         return skipped
 
-    def apply(self, record: Stored, producer_id: int | None = None) -> None:
-        """Take over one record. With ``producer_id`` the record is pending until ``end``.
+    def apply_record(self, record: Stored, producer_id: int | None = None) -> None:
+        """Take over one record. With ``producer_id`` the record is pending until ``end_transaction``.
 
         Raises one of ``stored.UNREADABLE`` if no Coordinator of this version wrote the record.
         """
         # Nearly every record is a committed offset. Decoding those would double the time of a replay.
-        group = usual_commit(record.key, record.value)
+        group = plain_commit_group(record.key, record.value)
         if group is None:
-            key = checked_key(record)
+            key = validate_and_decode_key(record)
             group = key.group
             if self.on_change is not None and type(key) is not OffsetKey:
                 self._regrouped.add(group)
         if self.on_change is not None and group not in self.watch.groups and record.value is not None:
             # The old offsets show what a returning group has missed.
-            self.watch.add(group, self._positions(group) if len(self._settled(group)) <= PAGE_RECORDS else None)
-        self._forget_decoded(group)
-        self.groups.note_write(group)
-        records = self.groups.edit(group)
+            self.watch.add(
+                group, self._decode_positions(group) if len(self._committed_records(group)) <= PAGE_RECORDS else None
+            )
+        self._invalidate_group_caches(group)
+        self.groups.mark_recently_written(group)
+        records = self.groups.mutable_records(group)
         if producer_id is not None:
             self._pending.add(producer_id, group, record)
             return
         if group in self._pending:
-            self._pending.overtake(group, record)
+            self._pending.supersede_writes(group, record)
         if record.value is None:
             records.pop(record.key, None)
             self._drop_if_empty(group)
         else:
             records[record.key] = record
 
-    def end(self, producer_id: int, commit: bool) -> None:
+    def end_transaction(self, producer_id: int, commit: bool) -> None:
         """Take over the marker that ends this producer's transaction."""
-        ended = self._pending.end(producer_id, commit)
+        ended = self._pending.end_transaction(producer_id, commit)
         for group, record in ended:
             if record is not None:
-                self.groups.edit(group)[record.key] = record
+                self.groups.mutable_records(group)[record.key] = record
         for group in dict(ended):
-            self._forget_decoded(group)
+            self._invalidate_group_caches(group)
             self._drop_if_empty(group)
 
-    def _forget_decoded(self, group: str) -> None:
-        if self.on_change is not None and self.watch.note_change(group):
+    def _invalidate_group_caches(self, group: str) -> None:
+        if self.on_change is not None and self.watch.mark_changed(group):
             self.on_change()
         self._listed.pop(group, None)
         self._summaries.pop(group, None)
@@ -151,58 +161,62 @@ class GroupIndex:
         if not self.groups[group] and group not in self._pending:
             self.groups.remove(group)
 
-    def read(self, group: str) -> list[tuple[Stored, bool]]:
+    def stored_records(self, group: str) -> list[tuple[Stored, bool]]:
         """The group's records as stored, each with whether it is pending; none if the group does not exist."""
-        settled = [(stored, False) for stored in self._settled(group)]
-        return settled + [(stored, True) for stored in self._pending.of(group).values()]
+        settled = [(stored, False) for stored in self._committed_records(group)]
+        return settled + [(stored, True) for stored in self._pending.records_of_group(group).values()]
 
-    def _settled(self, group: str) -> Collection[Stored]:
+    def _committed_records(self, group: str) -> Collection[Stored]:
         return self.groups.get(group, {}).values()
 
-    def machine(self, group: str) -> GroupMachine:
+    def read_only_machine(self, group: str) -> GroupMachine:
         """The group's machine as the log has it. It may only be read, not changed."""
-        return self._machine(group, self._settled(group), self._pending.of(group).values())
+        return self._restore_machine(
+            group, self._committed_records(group), self._pending.records_of_group(group).values()
+        )
 
-    def _machine(self, group: str, settled: Iterable[Stored], pending: Iterable[Stored]) -> GroupMachine:
+    def _restore_machine(self, group: str, settled: Iterable[Stored], pending: Iterable[Stored]) -> GroupMachine:
         machine = GroupMachine(group, self.settings)
         machine.expiry_delay.until = self.expiry_delay.until
-        machine.restore(assemble(settled), assemble(pending))
+        machine.restore(assemble_group_records(settled), assemble_group_records(pending))
         return machine
 
-    def fetch(self, request: FetchOffsets) -> OffsetsFetched:
+    def fetch_offsets(self, request: FetchOffsets) -> OffsetsFetched:
         """The committed positions. Only a Coordinator checks the member. Only the wanted records are decoded."""
         group = request.group
-        found = [self.groups.get(group, {}), self._pending.of(group)]
+        found = [self.groups.get(group, {}), self._pending.records_of_group(group)]
         if request.partitions is not None and len(request.partitions) < len(found[0]):
-            keys = [key for partition in request.partitions for key in keys_of(OffsetKey(group, *partition))]
+            keys = [
+                key for partition in request.partitions for key in stored_key_variants(OffsetKey(group, *partition))
+            ]
             found = [{key: records[key] for key in keys if key in records} for records in found]
-        offsets = self._machine(group, found[0].values(), found[1].values()).offsets
+        offsets = self._restore_machine(group, found[0].values(), found[1].values()).offsets
         return OffsetsFetched(offsets=offsets.fetch(request.partitions, stable=request.require_stable))
 
-    def about(self, group: str, read: Callable[[], T]) -> Steps[T]:
-        """The result of ``read``, which decodes this group. The index must not change during the steps."""
-        size = len(self._settled(group)) + len(self._pending.of(group))
-        return (yield from aside(read, long=size > LARGE_GROUP))
+    def run_group_read(self, group: str, read: Callable[[], T]) -> Steps[T]:
+        """The result of ``stored_records``, which decodes this group. The index must not change during the steps."""
+        size = len(self._committed_records(group)) + len(self._pending.records_of_group(group))
+        return (yield from run_in_thread(read, long=size > LARGE_GROUP))
 
-    def _summarise(self, group: str) -> Steps[Summary]:
+    def _summarise_group(self, group: str) -> Steps[Summary]:
         if group not in self._summaries:
-            settled, pending = self._settled(group), self._pending.of(group).values()
+            settled, pending = self._committed_records(group), self._pending.records_of_group(group).values()
             read = partial(summarise_group, GroupMachine(group, self.settings), settled, pending)
-            self._summaries[group] = yield from aside(read, long=len(settled) + len(pending) > LARGE_GROUP)
+            self._summaries[group] = yield from run_in_thread(read, long=len(settled) + len(pending) > LARGE_GROUP)
         yield None
         return self._summaries[group]
 
-    def names(self, after: str | None) -> list[str]:
+    def group_names_page(self, after: str | None) -> list[str]:
         """One page of the names that follow ``after``."""
         return list(islice(self.groups.names_after(after), PAGE_GROUPS))
 
-    def entries(self, after: str | None, now_ms: int) -> Steps[GroupsListed]:
+    def list_groups_page(self, after: str | None, now_ms: int) -> Steps[GroupsListed]:
         """One page of the list of groups: those whose names follow ``after``."""
         found: list[GroupEntry] = []
         for group in self.groups.names_after(after):
             if len(found) == PAGE_GROUPS:
                 break
-            summary = yield from self._summarise(group)
+            summary = yield from self._summarise_group(group)
             traits = summary.traits
             if traits.state == "Dead":
                 continue  # its deferred batches have deleted it
@@ -220,29 +234,29 @@ class GroupIndex:
         """Count those of the groups that still exist, and compress those without members."""
         for group in groups:
             if group in self.groups:
-                summary = yield from self._summarise(group)
+                summary = yield from self._summarise_group(group)
                 if summary.traits.state == "Dead":
-                    self._forget_decoded(group)
+                    self._invalidate_group_caches(group)
                     self._drop_if_empty(group)
                     continue
                 survey.add(group, summary)
                 if not summary.in_use:
                     self.groups.compress(group)
 
-    def _is_among(self, group: str, chosen: Mapping[str, Summary]) -> bool:
+    def _is_chosen_and_unchanged(self, group: str, chosen: Mapping[str, Summary]) -> bool:
         """Whether the survey has chosen the group, and the group has not changed since."""
         return group in chosen and chosen[group] is self._summaries.get(group)
 
     def surplus_since_ms(self, group: str, now_ms: int) -> int | None:
         """The time of the group's last use, if the group must go because of ``groups.idle_max``."""
-        if self._is_among(group, self.survey.surplus) and self._summaries[group].is_idle(now_ms):
+        if self._is_chosen_and_unchanged(group, self.survey.surplus) and self._summaries[group].is_idle(now_ms):
             return self._summaries[group].used_ms
         return None
 
-    def watch_recent(self, groups: Iterable[str], now_ms: int) -> Steps[None]:
+    def watch_recent_groups(self, groups: Iterable[str], now_ms: int) -> Steps[None]:
         """After the replay, watch those of the groups that have members or are likely to return."""
         for group in filter(self.groups.__contains__, groups):
-            summary = yield from self._summarise(group)
+            summary = yield from self._summarise_group(group)
             may_return = summary.traits.runs != ONCE and not summary.is_idle(now_ms)
             if summary.traits.has_members or (may_return and len(self.watch.groups) < EMPTY_GROUPS_MAX):
                 self.watch.add(group)
@@ -252,7 +266,7 @@ class GroupIndex:
         live = set()
         for group in sorted({*running, *self.watch.groups, *self.groups.latest}):
             if group in self.groups:
-                summary = yield from self._summarise(group)
+                summary = yield from self._summarise_group(group)
                 if summary.traits.state != "Dead" and not summary.is_idle(now.wall_ms):
                     live.add(group)
         page = yield from self.list_positions(request, now.mono, live)
@@ -267,7 +281,7 @@ class GroupIndex:
             return PositionsListed(groups=[self.watch.add_history(only, now)] if only else [])
         after = request.after
         if request.watched:
-            among = self.watch.list_notable()
+            among = self.watch.list_notable_groups()
         if among is not None:
             names: Iterable[str] = sorted(name for name in among if after is None or name > after)
         else:
@@ -275,7 +289,7 @@ class GroupIndex:
         found: list[GroupPositions] = []
         records = left_out = 0
         for group in names:
-            if self._is_among(group, self.survey.unlisted):
+            if self._is_chosen_and_unchanged(group, self.survey.unlisted):
                 self._listed.pop(group, None)
                 left_out += 1
                 if not left_out % PAGE_GROUPS:
@@ -285,21 +299,21 @@ class GroupIndex:
                 return PositionsListed(groups=found, more=True, left_out=left_out)
             if positions := (yield from self._read_positions(group)):
                 found.append(self.watch.add_history(positions, now))
-                records += _weigh_positions(found[-1])
+                records += _positions_page_weight(found[-1])
                 if found[-1].histories:
                     yield None
         return PositionsListed(groups=found, left_out=left_out)
 
     def _read_positions(self, group: str) -> Steps[GroupPositions | None]:
         if group not in self._listed and group in self.groups:
-            self._listed[group] = yield from self.about(group, partial(self._positions, group))
+            self._listed[group] = yield from self.run_group_read(group, partial(self._decode_positions, group))
             yield None
         return self._listed.get(group)
 
-    def _positions(self, group: str) -> GroupPositions:
+    def _decode_positions(self, group: str) -> GroupPositions:
         members, share, topics = 0, False, dict[str, list[tuple[int, int]]]()
         assignees: list[Assignee] = []
-        for record in assemble(self._settled(group)):
+        for record in assemble_group_records(self._committed_records(group)):
             match record.key, record.value:
                 case OffsetKey(partition=partition), OffsetValue() as position:
                     topics.setdefault(position.topic_id, []).append((partition, position.offset))
@@ -315,36 +329,36 @@ class GroupIndex:
                     share = True
         return GroupPositions(group, members, topics, share, assignees)
 
-    def gone(self, group: str, existing: Collection[str] | Mapping[str, object]) -> list[str]:
+    def deleted_topic_ids(self, group: str, existing: Collection[str] | Mapping[str, object]) -> list[str]:
         """The topics in which the group has positions, but which are not among the ``existing``."""
-        return sorted(self.machine(group).offsets.topic_ids.difference(existing))
+        return sorted(self.read_only_machine(group).offsets.topic_ids.difference(existing))
 
-    def find_due(self, groups: Iterable[str], existing: Collection[str], now: Now) -> Steps[list[str]]:
+    def find_groups_due_upkeep(self, groups: Iterable[str], existing: Collection[str], now: Now) -> Steps[list[str]]:
         """Those of the groups whose Coordinator has something to do that no client will ask it for.
 
         That is expiry, positions in deleted topics, msgpack records to rewrite, and members that may be dead.
         """
         found = []
-        may_expire = not self.expiry_delay.read_clocks(now.mono, now.wall_ms)
+        may_expire = not self.expiry_delay.update_remaining_delay(now.mono, now.wall_ms)
         for group in filter(self.groups.__contains__, groups):
-            summary = yield from self._summarise(group)
+            summary = yield from self._summarise_group(group)
             traits = summary.traits
             due = traits.has_members or any(topic_id not in existing for topic_id in traits.topic_ids)
             due |= may_expire and self.surplus_since_ms(group, now.wall_ms) is not None
             is_old = may_expire and summary.oldest_ms <= now.wall_ms - self.settings.offsets_retention_ms
             may_end = traits.group_type != SHARE and (is_old or not traits.offsets)
             if not due and (may_end or (self.kafka_format and traits.has_msgpack)):
-                due = yield from self.about(group, partial(self._would_write, group, now))
+                due = yield from self.run_group_read(group, partial(self._needs_expiry_or_migration, group, now))
             if due:
                 found.append(group)
         return found
 
-    def _would_write(self, group: str, now: Now) -> bool:
-        migrates = self.kafka_format and GroupStore(self._settled(group)).migrate()
-        return bool(migrates or self.machine(group).expire(now).records)
+    def _needs_expiry_or_migration(self, group: str, now: Now) -> bool:
+        migrates = self.kafka_format and GroupStore(self._committed_records(group)).migrate_to_kafka_format()
+        return bool(migrates or self.read_only_machine(group).expire_offsets(now).records)
 
 
-def _weigh_positions(group: GroupPositions) -> int:
+def _positions_page_weight(group: GroupPositions) -> int:
     """The group's share of a page, in records. A classic assignment may hold long names."""
     offsets = sum(map(len, group.topics.values()))
     if not group.members:

@@ -14,7 +14,7 @@ import msgspec
 from ..messages import GroupProtocol, TopicPartitions
 from . import kafka_schemas as kafka
 from .consumer import LEAVE_STATIC
-from .members import as_set
+from .members import to_partition_set
 from .records import (
     ClassicValue,
     ConsumerValue,
@@ -29,7 +29,7 @@ from .records import (
     ShareMemberValue,
     ShareValue,
     Value,
-    converted,
+    convert_struct,
 )
 
 # Kafka's states of a member.
@@ -60,7 +60,7 @@ class _ConsumerExtra(msgspec.Struct, array_like=True):
     topics: dict[str, tuple[str, int]]
 
 
-def owner(kind: kafka.Kind, key: kafka.AnyKey) -> Key:
+def owning_record_key(kind: kafka.Kind, key: kafka.AnyKey) -> Key:
     """The key of the machine's record that this part belongs to."""
     if type(key) is kafka.OfPartition:
         return OffsetKey(key.group, key.topic, key.partition)
@@ -69,7 +69,7 @@ def owner(kind: kafka.Kind, key: kafka.AnyKey) -> Key:
     return GroupKey(key.group)
 
 
-def split(record: GroupRecord) -> list[Part]:
+def split_record(record: GroupRecord) -> list[Part]:
     """The parts of a record. A tombstone has none."""
     match record.key, record.value:
         case OffsetKey() as key, OffsetValue() as saved:
@@ -88,8 +88,8 @@ def split(record: GroupRecord) -> list[Part]:
     return []
 
 
-def join(parts: Sequence[Part]) -> Value | None:
-    """The value that ``split`` made these parts of, or None if a part is missing."""
+def join_parts(parts: Sequence[Part]) -> Value | None:
+    """The value that ``split_record`` made these parts of, or None if a part is missing."""
     first = parts[0].value
     if type(first) is kafka.OffsetCommit:
         return OffsetValue(
@@ -113,10 +113,10 @@ def join(parts: Sequence[Part]) -> Value | None:
     return None
 
 
-def check(part: Part) -> None:
-    """Raises ``ValueError`` or ``msgspec.DecodeError`` if ``join`` could not read this part's ``extra``."""
+def validate_part(part: Part) -> None:
+    """Raises ``ValueError`` or ``msgspec.DecodeError`` if ``join_parts`` could not read this part's ``extra``."""
     if type(part.value) in (kafka.GroupMetadata, kafka.ShareGroupMetadata, kafka.ShareMemberMetadata):
-        join([part])
+        join_parts([part])
     elif type(part.value) is kafka.ConsumerGroupMetadata:
         msgspec.msgpack.decode(part.extra, type=_ConsumerExtra)
 
@@ -129,7 +129,7 @@ def _split_classic(group: str, value: ClassicValue) -> Part:
     for member in value.members:
         chosen = next((offered.metadata for offered in member.protocols if offered.name == value.protocol), b"")
         timeouts = {"rebalance_timeout": member.rebalance_timeout_ms, "session_timeout": member.session_timeout_ms}
-        members.append(converted(member, kafka.ClassicMember, subscription=chosen, **timeouts))
+        members.append(convert_struct(member, kafka.ClassicMember, subscription=chosen, **timeouts))
         protocols = [(each.name, None if each.metadata == chosen else each.metadata) for each in member.protocols]
         extras.append(_MemberExtra(protocols, member.behind))
     metadata = kafka.GroupMetadata(
@@ -148,12 +148,12 @@ def _join_classic(part: Part) -> ClassicValue:
         protocol=value.protocol,
         leader=value.leader or "",
         assigned=extra.assigned,
-        members=[_saved_member(*pair) for pair in zip(value.members, extra.members, strict=True)],
+        members=[_to_saved_member(*pair) for pair in zip(value.members, extra.members, strict=True)],
     )
 
 
-def _saved_member(member: kafka.ClassicMember, extra: _MemberExtra) -> SavedMember:
-    return converted(
+def _to_saved_member(member: kafka.ClassicMember, extra: _MemberExtra) -> SavedMember:
+    return convert_struct(
         member,
         SavedMember,
         session_timeout_ms=member.session_timeout,
@@ -185,23 +185,27 @@ def _join_consumer(head: Part, target: kafka.TargetMetadata, parts: Sequence[Par
         assignment_epoch=target.assignment_epoch,
         time_ms=target.timestamp,
         assignor=extra.assignor,
-        targets={part.key.member_id: _topics(part.value.topics) for part in parts if type(part.key) is kafka.OfMember},
+        targets={
+            part.key.member_id: _to_topic_partitions(part.value.topics)
+            for part in parts
+            if type(part.key) is kafka.OfMember
+        },
         topics=extra.topics,
     )
 
 
-def _topics(topics: list[kafka.Partitions]) -> list[TopicPartitions]:
+def _to_topic_partitions(topics: list[kafka.Partitions]) -> list[TopicPartitions]:
     return [TopicPartitions(topic_id=topic.topic_id, partitions=list(topic.partitions)) for topic in topics]
 
 
 def _split_member(key: kafka.OfMember, value: MemberValue) -> list[Part]:
     protocols = [kafka.ClassicProtocol(protocol.name, protocol.metadata) for protocol in value.protocols]
     classic = kafka.ClassicMemberMetadata(1, value.session_timeout_ms, protocols) if protocols else None
-    metadata = converted(value, kafka.MemberMetadata, classic=classic)
+    metadata = convert_struct(value, kafka.MemberMetadata, classic=classic)
     # Release 0.1.0 did not write ``since``.
-    since = dict(zip(sorted(as_set(value.owned + value.revoking)), value.since, strict=False))
+    since = dict(zip(sorted(to_partition_set(value.owned + value.revoking)), value.since, strict=False))
 
-    def held(topic: TopicPartitions) -> kafka.Partitions:
+    def partitions_with_epochs(topic: TopicPartitions) -> kafka.Partitions:
         epochs = [since.get((topic.topic_id, number), value.member_epoch) for number in topic.partitions]
         return kafka.Partitions(topic.topic_id, topic.partitions, epochs)
 
@@ -209,8 +213,8 @@ def _split_member(key: kafka.OfMember, value: MemberValue) -> list[Part]:
         member_epoch=LEAVE_STATIC if value.left else value.member_epoch,
         previous_epoch=value.previous_epoch,
         state=UNREVOKED if value.revoking else STABLE,
-        assigned=[held(topic) for topic in value.owned],
-        revoking=[held(topic) for topic in value.revoking],
+        assigned=[partitions_with_epochs(topic) for topic in value.owned],
+        revoking=[partitions_with_epochs(topic) for topic in value.revoking],
     )
     return [Part(key, metadata), Part(key, current, value.member_epoch.to_bytes(4, signed=True) if value.left else b"")]
 
@@ -223,13 +227,13 @@ def _join_member(metadata: kafka.MemberMetadata, part: Part) -> MemberValue:
         for topic in current.assigned + current.revoking
         for number, epoch in zip(topic.partitions, topic.epochs or (), strict=False)
     }
-    return converted(
+    return convert_struct(
         metadata,
         MemberValue,
         member_epoch=int.from_bytes(part.extra, signed=True) if left else current.member_epoch,
         previous_epoch=current.previous_epoch,
-        owned=_topics(current.assigned),
-        revoking=_topics(current.revoking),
+        owned=_to_topic_partitions(current.assigned),
+        revoking=_to_topic_partitions(current.revoking),
         since=[since[topic] for topic in sorted(since)],
         protocols=[GroupProtocol(name=protocol.name, metadata=protocol.metadata) for protocol in classic.protocols]
         if classic
@@ -243,10 +247,10 @@ def _join_member(metadata: kafka.MemberMetadata, part: Part) -> MemberValue:
 
 
 def _split_share_member(key: kafka.OfMember, value: ShareMemberValue) -> Part:
-    metadata = converted(value, kafka.ShareMemberMetadata)
+    metadata = convert_struct(value, kafka.ShareMemberMetadata)
     return Part(key, metadata, msgspec.msgpack.encode((value.member_epoch, value.previous_epoch)))
 
 
 def _join_share_member(metadata: kafka.ShareMemberMetadata, extra: bytes) -> ShareMemberValue:
     member_epoch, previous_epoch = msgspec.msgpack.decode(extra, type=tuple[int, int])
-    return converted(metadata, ShareMemberValue, member_epoch=member_epoch, previous_epoch=previous_epoch)
+    return convert_struct(metadata, ShareMemberValue, member_epoch=member_epoch, previous_epoch=previous_epoch)

@@ -181,15 +181,15 @@ _BY_NUMBER = {kind.number.to_bytes(2): kind for kind in KINDS}
 _BY_VALUE = {kind.value: kind for kind in KINDS}
 
 
-def write_key(kind: Kind, key: AnyKey) -> bytes:
+def encode_key(kind: Kind, key: AnyKey) -> bytes:
     """The bytes of a key. Raises ``EncodeError`` if a string is too long."""
     return kind.number.to_bytes(2) + encode_stored(key, 0, False)
 
 
-def write(key: AnyKey, value: Struct) -> tuple[bytes, bytes]:
+def encode_record(key: AnyKey, value: Struct) -> tuple[bytes, bytes]:
     """The bytes of a key and its value. Raises ``EncodeError`` if a string is too long."""
     kind = _BY_VALUE[type(value)]
-    named = write_key(kind, key)
+    named = encode_key(kind, key)
     for version in kind.versions:
         try:
             return named, version.to_bytes(2) + encode_stored(value, version, version >= kind.flexible_since)
@@ -198,7 +198,7 @@ def write(key: AnyKey, value: Struct) -> tuple[bytes, bytes]:
     raise EncodeError(f"no version of {type(value).__name__} can hold this value")
 
 
-def usual_commit(key: bytes, value: bytes | None) -> str | None:
+def plain_commit_group(key: bytes, value: bytes | None) -> str | None:
     """The group, if this is a readable committed offset without metadata. This is quicker than decoding it."""
     if value is None or not _USUAL_COMMIT.fullmatch(value) or not key.startswith(b"\0\1"):
         return None
@@ -208,14 +208,14 @@ def usual_commit(key: bytes, value: bytes | None) -> str | None:
     return key[4:end].decode() if whole else None
 
 
-def usual_commit_time(key: bytes, value: bytes | None) -> int | None:
+def plain_commit_time(key: bytes, value: bytes | None) -> int | None:
     """The time of the commit, if this readable record is a committed offset without metadata."""
     if value is None or not key.startswith(b"\0\1") or not _USUAL_COMMIT.fullmatch(value):
         return None
     return int.from_bytes(value[-8:], signed=True)
 
 
-def read_key(key: bytes) -> tuple[Kind, AnyKey]:
+def decode_key(key: bytes) -> tuple[Kind, AnyKey]:
     """The record's type and its key. Raises ``WireError``."""
     kind = _BY_NUMBER.get(key[:2])
     if kind is None:
@@ -223,7 +223,7 @@ def read_key(key: bytes) -> tuple[Kind, AnyKey]:
     return kind, decode_stored(kind.key, key, 0, False, 2)
 
 
-def read_value(kind: Kind, value: bytes) -> Struct:
+def decode_value(kind: Kind, value: bytes) -> Struct:
     """The value of a record of this type. Raises ``WireError``."""
     version = int.from_bytes(value[:2])
     if version not in kind.versions:

@@ -1,7 +1,7 @@
 """One group, whichever protocol its members speak: the coordinator's machine. Pure.
 
 ``handle(token, request, now, fresh_id) -> Step`` and ``elapsed(now) -> Step`` while it serves, ``replay(record)`` while
-it loads (then ``loaded(now)``). See ``Step`` for what the shell must do: append the records atomically, and answer in
+it loads (then ``on_loaded(now)``). See ``Step`` for what the shell must do: append the records atomically, and answer in
 order, only after every record made before them is committed.
 """
 
@@ -72,7 +72,7 @@ class GroupMachine:
         self.membership: ClassicGroup | ConsumerGroup | ShareGroup | None = None
         self.offsets: Offsets = Offsets(group, settings)
         self.topics: Known = {}
-        """Name to (id, partitions) of every topic, from the metadata image; ``topics_changed`` replaces it."""
+        """Name to (id, partitions) of every topic, from the metadata image; ``on_topics_changed`` replaces it."""
         self.partitions: int = 0
         """How many partitions the cluster has."""
         self.migrates: bool = False
@@ -102,11 +102,11 @@ class GroupMachine:
 
     @property
     def deadline(self) -> float:
-        """Not later than the next moment at which ``elapsed`` has something to do; infinite if never."""
+        """Not later than the next moment at which ``on_timer`` has something to do; infinite if never."""
         group = math.inf if self.membership is None else self.membership.deadline
         return min(group, self._check_at)
 
-    def takes_long(self, request: Request | None = None) -> bool:
+    def may_take_long(self, request: Request | None = None) -> bool:
         """Whether this request, or a change of the time or the topics, may concern many partitions."""
         if isinstance(request, m.CommitOffsets):
             return len(request.offsets) > MANY
@@ -121,12 +121,14 @@ class GroupMachine:
     def handle(self, token: Token, request: Request, now: Now, fresh_id: str) -> Step:
         """Handle one request. ``fresh_id`` is an unused member id, in case the request needs one."""
         step = Step()
-        if (answer := self._decide(token, request, now, fresh_id, step)) is not None:
+        if (answer := self._dispatch_request(token, request, now, fresh_id, step)) is not None:
             step.reply(token, answer)
         self._downgrade_if_only_classic(now, step)
         return step
 
-    def _decide(self, token: Token, request: Request, now: Now, fresh_id: str, step: Step) -> m.Message | None:
+    def _dispatch_request(
+        self, token: Token, request: Request, now: Now, fresh_id: str, step: Step
+    ) -> m.Message | None:
         """The answer. None if a classic group has taken the token, because it may have to park the request."""
         group = self.membership
         match request:
@@ -160,34 +162,34 @@ class GroupMachine:
                     return classic_members.leave(group, request, self.topics, now, step)
                 return m.GroupLeft(members=[replace(member, code=UNKNOWN_MEMBER) for member in request.members])
             case m.CommitOffsets():
-                return self._commit(token, request, now, step)
+                return self._commit_offsets(token, request, now, step)
             case m.FetchOffsets():
-                return self.fetch(request)
+                return self.fetch_offsets(request)
             case m.DescribeGroup():
                 return self.describe()
             case m.DeleteGroup():
-                return m.GroupAnswered(code=self._delete(step))
+                return m.GroupAnswered(code=self._delete_group(step))
             case m.DeleteOffsets():
                 return self._delete_offsets(request, step)
             case _:
                 assert_never(request)
 
-    def elapsed(self, now: Now) -> Step:
+    def on_timer(self, now: Now) -> Step:
         """Do what is due by the clock."""
         step = Step()
         if isinstance(self.membership, (ClassicGroup, ShareGroup)):
-            self.membership.elapsed(now, step)
+            self.membership.on_timer(now, step)
         elif self.membership is not None:
-            self.membership.elapsed(self.topics, now, step)
+            self.membership.on_timer(self.topics, now, step)
             self._downgrade_if_only_classic(now, step)
         if now.mono >= self._check_at:
             self._check_at = now.mono + OFFSETS_CHECK_MS / 1000
-            expiry = self.expire(now)
+            expiry = self.expire_offsets(now)
             step.records += expiry.records
             step.expired = expiry.expired
         return step
 
-    def expire(self, now: Now) -> Step:
+    def expire_offsets(self, now: Now) -> Step:
         """Drop the positions that are past their retention. An empty group without positions is deleted, too."""
         step, group = Step(), self.membership
         if isinstance(group, ShareGroup):
@@ -199,9 +201,9 @@ class GroupMachine:
         elif self.idle:
             idle_since = group.empty_since_ms
         else:
-            subscribed = group.subscribed()
-        if not self.expiry_delay.read_clocks(now.mono, now.wall_ms):
-            expired = self.offsets.expired(now, idle_since_ms=idle_since, subscribed=subscribed)
+            subscribed = group.subscribed_topic_names()
+        if not self.expiry_delay.update_remaining_delay(now.mono, now.wall_ms):
+            expired = self.offsets.expired_partitions(now, idle_since_ms=idle_since, subscribed=subscribed)
             cause = f"they were unused for longer than groups.offsets_retention_ms={self.settings.offsets_retention_ms}"
             if self._is_surplus(idle_since):
                 expired, cause = list(self.offsets.committed), "there are more idle groups than groups.idle_max allows"
@@ -219,25 +221,25 @@ class GroupMachine:
         commits = (value.commit_time_ms for value in self.offsets.committed.values())
         return max([idle_since_ms, *commits]) == self.surplus_since_ms
 
-    def topics_gone(self, topic_ids: Collection[str]) -> Step:
+    def on_topics_deleted(self, topic_ids: Collection[str]) -> Step:
         """Drop the positions in these topics, which were deleted."""
-        return Step(records=self.offsets.drop(self.offsets.of_topics(topic_ids)))
+        return Step(records=self.offsets.drop(self.offsets.partitions_of_topics(topic_ids)))
 
-    def topics_changed(self, topics: Known, now: Now) -> Step:
+    def on_topics_changed(self, topics: Known, now: Now) -> Step:
         """Take over the topics of the newest metadata image. A classic group does not depend on them."""
         step = Step()
         self.topics = topics
         if isinstance(self.membership, (ConsumerGroup, ShareGroup)):
-            self.membership.topics_changed(topics, now, step)
+            self.membership.on_topics_changed(topics, now, step)
         return step
 
-    def match_ahead(self, topics: Collection[str], new_pattern: str | None = None) -> Iterator[None]:
+    def prematch_topic_patterns(self, topics: Collection[str], new_pattern: str | None = None) -> Iterator[None]:
         """Match the members' patterns in steps, so that the next decision need not. One match may take milliseconds."""
         members = self.membership.members.values() if isinstance(self.membership, ConsumerGroup) else ()
         patterns = sorted(filter(None, {new_pattern, *(member.subscribed_regex for member in members)}))
-        self._patterns.keep(patterns)
+        self._patterns.retain_only(patterns)
         for pattern in patterns:
-            yield from self._patterns.learn(pattern, topics)
+            yield from self._patterns.match_new_topics(pattern, topics)
 
     def restore(self, settled: Iterable[GroupRecord], pending: Iterable[GroupRecord]) -> None:
         """Take over the group's records, and the positions of open transactions."""
@@ -254,14 +256,14 @@ class GroupMachine:
             case GroupKey():
                 self._replay_group(record.value)
             case MemberKey(member_id=member_id) if isinstance(record.value, ShareMemberValue):
-                self._share().members[member_id] = record.value
+                self._ensure_share_group().members[member_id] = record.value
             case MemberKey(member_id=member_id) if record.value is None and isinstance(self.membership, ShareGroup):
                 self.membership.members.pop(member_id, None)
             case MemberKey(member_id=member_id):
                 assert record.value is None or isinstance(record.value, MemberValue)
                 if record.value is None and not isinstance(self.membership, ConsumerGroup):
                     return
-                self._consumer().replay_member(member_id, record.value)
+                self._ensure_consumer_group().replay_member(member_id, record.value)
             case _:
                 assert_never(record.key)
 
@@ -274,14 +276,14 @@ class GroupMachine:
                     self.membership = ClassicGroup(self.group, self.settings)
                 self.membership.replay(value)
             case ConsumerValue():
-                self._consumer().replay(value)
+                self._ensure_consumer_group().replay(value)
             case ShareValue():
-                share = self._share()
+                share = self._ensure_share_group()
                 share.group_epoch, share.topics = value.group_epoch, value.topics
             case _:
                 raise AssertionError(f"a group's record cannot hold {type(value).__name__}")
 
-    def _consumer(self) -> ConsumerGroup:
+    def _ensure_consumer_group(self) -> ConsumerGroup:
         if isinstance(self.membership, ConsumerGroup):
             return self.membership
         return self._set_consumer_group(ConsumerGroup(self.group, self.settings))
@@ -290,17 +292,17 @@ class GroupMachine:
         self.membership, group.patterns, group.may_describe = group, self._patterns, self._may_describe
         return group
 
-    def _share(self) -> ShareGroup:
+    def _ensure_share_group(self) -> ShareGroup:
         if not isinstance(self.membership, ShareGroup):
             self.membership = ShareGroup(self.group, self.settings)
         return self.membership
 
-    def loaded(self, now: Now) -> None:
+    def on_loaded(self, now: Now) -> None:
         """Start the clocks, now that the log is read to its end."""
-        self.expiry_delay.read_clocks(now.mono, now.wall_ms)
+        self.expiry_delay.update_remaining_delay(now.mono, now.wall_ms)
         self._check_at = now.mono + OFFSETS_CHECK_MS / 1000
         if self.membership is not None:
-            self.membership.loaded(now)
+            self.membership.on_loaded(now)
 
     # Requests -------------------------------------------------------------------------------------------------------
 
@@ -309,16 +311,16 @@ class GroupMachine:
         if isinstance(group, ShareGroup):
             return m.GroupJoined(code=INCONSISTENT, member_id=request.member_id)
         if isinstance(group, ConsumerGroup) and group.members:
-            if not self.migrates and not any(member.classic for member in group.members.values()):
+            if not self.migrates and not any(member.is_classic for member in group.members.values()):
                 return m.GroupJoined(code=INCONSISTENT, member_id=request.member_id)
             if not classic_members.replaces_last_consumer_member(group, request):
                 return classic_members.join(group, request, self.topics, now, fresh_id, step)
-            group.remove(group.members[group.static[request.instance_id or ""]], now, step)
+            group.remove_member(group.members[group.static[request.instance_id or ""]], now, step)
             self._downgrade_if_only_classic(now, step)
             assert not isinstance(self.membership, ShareGroup)
             group = self.membership
         if isinstance(group, ConsumerGroup):
-            self.membership = group = migration.emptied(group, now, step)
+            self.membership = group = migration.downgrade_empty_group(group, now, step)
         elif group is None:
             if request.member_id and request.instance_id is None:
                 return m.GroupJoined(code=UNKNOWN_MEMBER, member_id=request.member_id)
@@ -341,7 +343,7 @@ class GroupMachine:
             raise error(f"{self.group} is not a consumer group")
         if group is not None and group.state is not ClassicState.EMPTY:
             return self._upgrade_and_join(group, request, now, fresh_id, step)
-        fresh = self._consumer()
+        fresh = self._ensure_consumer_group()
         fresh.group_epoch = fresh.assignment_epoch = group.generation if group is not None else 0
         return fresh.heartbeat(request, self.topics, now, fresh_id, step)
 
@@ -353,15 +355,15 @@ class GroupMachine:
             if request.member_epoch != JOIN:
                 # The group was deleted after it had expelled this member. With this error the member joins again.
                 raise errors.UnknownMemberIdError(f"there is no group {self.group}")
-        return self._share().heartbeat(request, self.topics, now, step)
+        return self._ensure_share_group().heartbeat(request, self.topics, now, step)
 
     def _change_share_topics(self, request: m.ChangeShareTopics, step: Step) -> int:
         if not isinstance(self.membership, ShareGroup) and (self.exists or not request.add):
             return errors.GroupIdNotFoundError.code
         if not self.idle:
             return errors.NonEmptyGroupError.code
-        self._share().add_topics(request.add, self.topics, step)
-        self._share().drop_topics(set(request.drop), step)
+        self._ensure_share_group().add_topics(request.add, self.topics, step)
+        self._ensure_share_group().drop_topics(set(request.drop), step)
         return 0
 
     def _upgrade_and_join(
@@ -372,7 +374,7 @@ class GroupMachine:
         try:
             if not self.migrates:
                 raise ValueError("the cluster has a node of an older release")
-            group = migration.upgraded(classic, self.topics, now, step)
+            group = migration.upgrade_to_consumer_group(classic, self.topics, now, step)
         except ValueError as error:
             reason = f"{self.group} is a classic group and cannot become a consumer group now: {error}"
             raise errors.GroupIdNotFoundError(reason) from error
@@ -380,19 +382,19 @@ class GroupMachine:
         try:
             return group.heartbeat(request, self.topics, now, fresh_id, step)
         finally:
-            for syncing in migration.syncing(classic):
+            for syncing in migration.parked_sync_tokens(classic):
                 step.reply(syncing, m.GroupSynced(code=errors.RebalanceInProgressError.code))
-            for joining, again in migration.joining(classic):
+            for joining, again in migration.parked_join_requests(classic):
                 step.reply(joining, classic_members.join(group, again, self.topics, now, "", step))
 
     def _downgrade_if_only_classic(self, now: Now, step: Step) -> None:
         """Make this a classic group, if its last member of the consumer protocol is gone."""
-        if isinstance(self.membership, ConsumerGroup) and self.membership.only_classic:
-            self.membership = migration.downgraded(self.membership, now, step)
+        if isinstance(self.membership, ConsumerGroup) and self.membership.has_only_classic_members:
+            self.membership = migration.downgrade_to_classic_group(self.membership, now, step)
 
-    def _commit(self, token: Token, request: m.CommitOffsets, now: Now, step: Step) -> m.OffsetsCommitted:
+    def _commit_offsets(self, token: Token, request: m.CommitOffsets, now: Now, step: Step) -> m.OffsetsCommitted:
         transaction = request.transaction
-        code = self._check_commit(request, now) if transaction is None else self._check_transactional(request)
+        code = self._check_commit(request, now) if transaction is None else self._check_transactional_commit(request)
         if code:
             return m.OffsetsCommitted(code=code)
         records, codes = self.offsets.commit(request.offsets, now, pending=transaction is not None)
@@ -414,7 +416,7 @@ class GroupMachine:
             return 0
         return (errors.UnknownMemberIdError if self.exists else errors.GroupIdNotFoundError).code
 
-    def _check_transactional(self, request: m.CommitOffsets) -> int:
+    def _check_transactional_commit(self, request: m.CommitOffsets) -> int:
         """Fence a producer whose consumer is no longer a member of this generation (KIP-447).
 
         A producer that names no member is not checked. A rebalance refuses nothing: the next owner of the partition
@@ -429,11 +431,11 @@ class GroupMachine:
         if group is None:
             return errors.UnknownMemberIdError.code if self.exists else illegal
         if isinstance(group, ClassicGroup):
-            return group.check(request.member_id, request.instance_id, request.generation)
+            return group.check_member_generation(request.member_id, request.instance_id, request.generation)
         code = group.check_commit(request.member_id, request.generation, request.offsets)
         return illegal if code == errors.StaleMemberEpochError.code else code
 
-    def fetch(self, request: m.FetchOffsets) -> m.OffsetsFetched:
+    def fetch_offsets(self, request: m.FetchOffsets) -> m.OffsetsFetched:
         """The committed positions. A member of a consumer group (KIP-848) gets an error if its id or epoch is
         unknown."""
         code = 0
@@ -441,7 +443,7 @@ class GroupMachine:
             code = self.membership.check_member(request.member_id, request.member_epoch)
         return m.OffsetsFetched(code=code, offsets=[] if code else self.offsets.fetch(request.partitions))
 
-    def _delete(self, step: Step) -> int:
+    def _delete_group(self, step: Step) -> int:
         if not self.exists:
             return errors.GroupIdNotFoundError.code
         if not self.idle:
@@ -450,7 +452,7 @@ class GroupMachine:
         return 0
 
     def _write_tombstones(self, step: Step) -> None:
-        step.records += self.offsets.drop(self.offsets.newest)
+        step.records += self.offsets.drop(self.offsets.newest_offsets)
         if isinstance(self.membership, ConsumerGroup):
             step.records += self.membership.tombstones()
         elif self.membership is not None:
@@ -465,9 +467,9 @@ class GroupMachine:
         if isinstance(group, ClassicGroup) and group.state is not ClassicState.EMPTY:
             if group.protocol_type != "consumer":
                 return m.OffsetsDeleted(code=errors.NonEmptyGroupError.code)
-            subscribed = group.subscribed()
+            subscribed = group.subscribed_topic_names()
         elif isinstance(group, ConsumerGroup):
-            subscribed = group.subscribed() if group.members else frozenset()
+            subscribed = group.subscribed_topic_names() if group.members else frozenset()
         in_use = errors.GroupSubscribedToTopicError.code
         codes = [in_use if subscribed is None or topic in subscribed else 0 for topic, _ in request.partitions]
         free = [p for p, code in zip(request.partitions, codes, strict=True) if not code]
@@ -482,7 +484,7 @@ class GroupMachine:
             return m.GroupDescribed(group=self.group, state=ClassicState.EMPTY.value)
         return m.GroupDescribed(group=self.group, code=errors.GroupIdNotFoundError.code)
 
-    def entry(self) -> m.GroupEntry:
+    def list_entry(self) -> m.GroupEntry:
         """The group's entry in a list of groups."""
         group = self.membership
         if group is None:

@@ -9,7 +9,7 @@ import msgspec
 
 from ..messages import DescribedMember, GroupProtocol, TopicPartitions
 from .assignors import Partitions
-from .records import MemberValue, converted
+from .records import MemberValue, convert_struct
 
 DEFAULT_REBALANCE_TIMEOUT_MS = 300_000
 
@@ -51,52 +51,52 @@ class ConsumerMember(msgspec.Struct, kw_only=True):
     """Only for a member that speaks the classic protocol; the others have the group's session timeout."""
 
     @property
-    def classic(self) -> bool:
+    def is_classic(self) -> bool:
         return bool(self.protocols)
 
-    def own(self, partitions: Partitions) -> None:
+    def set_owned_partitions(self, partitions: Partitions) -> None:
         """Set what the member may consume from now on, besides the partitions that it still has to give up."""
         self.confirmed &= partitions == self.owned
         self.owned = set(partitions)
         held = self.owned | self.revoking
         self.since = {partition: self.since.get(partition, self.epoch) for partition in held}
 
-    def held_since(self, partition: tuple[str, int], epoch: int) -> bool:
+    def has_held_since(self, partition: tuple[str, int], epoch: int) -> bool:
         """Whether the member has held this partition from that member epoch, or an older one, until now."""
         return self.since.get(partition, epoch + 1) <= epoch
 
-    def value(self) -> MemberValue:
+    def record_value(self) -> MemberValue:
         """The member's record for the log."""
         since = [self.since.get(partition, self.epoch) for partition in sorted(self.owned | self.revoking)]
-        owned, revoking = as_lists(self.owned), as_lists(self.revoking)
-        return converted(self, MemberValue, member_epoch=self.epoch, owned=owned, revoking=revoking, since=since)
+        owned, revoking = group_by_topic(self.owned), group_by_topic(self.revoking)
+        return convert_struct(self, MemberValue, member_epoch=self.epoch, owned=owned, revoking=revoking, since=since)
 
     @classmethod
-    def of(cls, member_id: str, value: MemberValue) -> ConsumerMember:
+    def from_record(cls, member_id: str, value: MemberValue) -> ConsumerMember:
         """The member from its record in the log; its clocks do not run yet."""
-        owned, revoking = as_set(value.owned), as_set(value.revoking)
+        owned, revoking = to_partition_set(value.owned), to_partition_set(value.revoking)
         held = sorted(owned | revoking)
         # Older releases did not write ``since``.
         epochs = value.since if len(value.since) == len(held) else [value.member_epoch] * len(held)
         since = dict(zip(held, epochs, strict=True))
-        return converted(
+        return convert_struct(
             value, cls, member_id=member_id, epoch=value.member_epoch, owned=owned, revoking=revoking, since=since
         )
 
-    def described(self, target: Partitions, names: Mapping[str, str]) -> DescribedMember:
+    def describe(self, target: Partitions, names: Mapping[str, str]) -> DescribedMember:
         """The member's description for administrators; ``names`` has the topics' names by their ids."""
-        owned, wanted = as_lists(self.owned, names), as_lists(target, names)
-        return converted(
-            self, DescribedMember, member_epoch=self.epoch, owned=owned, target=wanted, classic=self.classic
+        owned, wanted = group_by_topic(self.owned, names), group_by_topic(target, names)
+        return convert_struct(
+            self, DescribedMember, member_epoch=self.epoch, owned=owned, target=wanted, classic=self.is_classic
         )
 
 
-def as_set(lists: Iterable[TopicPartitions]) -> Partitions:
+def to_partition_set(lists: Iterable[TopicPartitions]) -> Partitions:
     """(topic id, partition) pairs."""
     return {(t.topic_id, p) for t in lists for p in t.partitions}
 
 
-def as_lists(partitions: Partitions, names: Mapping[str, str] | None = None) -> list[TopicPartitions]:
+def group_by_topic(partitions: Partitions, names: Mapping[str, str] | None = None) -> list[TopicPartitions]:
     """The pairs grouped by topic, in order."""
     grouped: dict[str, list[int]] = {}
     for topic_id, number in sorted(partitions):

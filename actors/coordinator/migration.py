@@ -10,23 +10,23 @@ from __future__ import annotations
 from ..messages import JoinGroup
 from ..rules.consumer_protocol import (
     PROTOCOL_TYPE,
-    by_id,
-    by_name,
     read_assignment,
     read_subscription,
+    topic_ids_to_names,
+    topic_names_to_ids,
     write_assignment,
 )
 from .classic import ClassicGroup, ClassicMember
 from .consumer import ConsumerGroup
 from .members import ConsumerMember
-from .records import ClassicValue, GroupKey, GroupRecord, SavedMember, converted
+from .records import ClassicValue, GroupKey, GroupRecord, SavedMember, convert_struct
 from .step import Known, Now, Step, Token
 
 
-def upgraded(classic: ClassicGroup, known: Known, now: Now, step: Step) -> ConsumerGroup:
+def upgrade_to_consumer_group(classic: ClassicGroup, known: Known, now: Now, step: Step) -> ConsumerGroup:
     """The consumer group of the same members. Raises ``ValueError`` with the reason if there cannot be one.
 
-    The caller adds the first member of the consumer protocol, and answers the requests in ``syncing`` and ``joining``.
+    The caller adds the first member of the consumer protocol, and answers the requests in ``parked_sync_tokens`` and ``parked_join_requests``.
     """
     if classic.protocol_type != PROTOCOL_TYPE:
         raise ValueError(f"the members have protocol type {classic.protocol_type!r}, not that of consumers")
@@ -35,7 +35,7 @@ def upgraded(classic: ClassicGroup, known: Known, now: Now, step: Step) -> Consu
     group = ConsumerGroup(classic.group, classic.settings)
     group.group_epoch = group.assignment_epoch = classic.generation
     for old in classic.members.values():
-        member = _upgraded_member(classic, old, known)
+        member = _upgrade_member(classic, old, known)
         group.members[member.member_id] = member
         group.targets[member.member_id] = set(member.owned)
         if member.instance_id is not None:
@@ -43,64 +43,64 @@ def upgraded(classic: ClassicGroup, known: Known, now: Now, step: Step) -> Consu
         member.expires = now.mono + member.session_timeout_ms / 1000
         group.wake_at(member.expires)
     for member in group.members.values():
-        group.save(member, step)
+        group.write_member_record(member, step)
     return group
 
 
-def _upgraded_member(classic: ClassicGroup, old: ClassicMember, known: Known) -> ConsumerMember:
-    metadata = old.metadata(classic.protocol) or old.protocols[0].metadata
+def _upgrade_member(classic: ClassicGroup, old: ClassicMember, known: Known) -> ConsumerMember:
+    metadata = old.protocol_metadata(classic.protocol) or old.protocols[0].metadata
     try:
         subscription, assignment = read_subscription(metadata), read_assignment(old.assignment)
     except ValueError as error:
         raise ValueError(f"the metadata of member {old.member_id} cannot be read: {error}") from error
     if assignment.user_data:
         raise ValueError("the members' assignor adds its own data to assignments")
-    member = converted(
+    member = convert_struct(
         old, ConsumerMember, rack_id=subscription.rack, subscribed_topics=sorted(set(subscription.topics))
     )
     member.epoch = member.previous_epoch = classic.generation
-    owned = by_id(assignment.partitions, known)
+    owned = topic_names_to_ids(assignment.partitions, known)
     # The member may just be giving up what it held when it joined and has not been assigned again.
-    member.revoking = by_id(subscription.owned, known) - owned
-    member.own(owned)
+    member.revoking = topic_names_to_ids(subscription.owned, known) - owned
+    member.set_owned_partitions(owned)
     return member
 
 
-def syncing(classic: ClassicGroup) -> list[Token]:
+def parked_sync_tokens(classic: ClassicGroup) -> list[Token]:
     """The requests that wait for the group leader's assignments, which do not count any more."""
     return [member.syncing for member in classic.members.values() if member.syncing is not None]
 
 
-def joining(classic: ClassicGroup) -> list[tuple[Token, JoinGroup]]:
+def parked_join_requests(classic: ClassicGroup) -> list[tuple[Token, JoinGroup]]:
     """The joins that waited for the classic group's next generation; the consumer group answers them at once."""
     of_group = {"group": classic.group, "protocol_type": classic.protocol_type}
     return [
-        (member.joining, converted(member, JoinGroup, require_member_id=False, **of_group))
+        (member.joining, convert_struct(member, JoinGroup, require_member_id=False, **of_group))
         for member in classic.members.values()
         if member.joining is not None
     ]
 
 
-def emptied(group: ConsumerGroup, now: Now, step: Step) -> ClassicGroup:
+def downgrade_empty_group(group: ConsumerGroup, now: Now, step: Step) -> ClassicGroup:
     """The classic group that follows a consumer group without members.
 
     Its generations go on from the group epoch, because generations must only grow.
     """
     value = ClassicValue(generation=group.group_epoch, protocol_type="", time_ms=now.wall_ms)
-    return _classic(group, value, now, step)
+    return _replace_with_classic_group(group, value, now, step)
 
 
-def _classic(group: ConsumerGroup, value: ClassicValue, now: Now, step: Step) -> ClassicGroup:
+def _replace_with_classic_group(group: ConsumerGroup, value: ClassicValue, now: Now, step: Step) -> ClassicGroup:
     step.records += [*group.tombstones(), GroupRecord(GroupKey(group.group), value)]
     classic = ClassicGroup(group.group, group.settings)
     classic.replay(value)
-    classic.loaded(now)
+    classic.on_loaded(now)
     for member_id, until in group.pending.items():
-        classic.expect(member_id, until)
+        classic.add_pending_member(member_id, until)
     return classic
 
 
-def downgraded(group: ConsumerGroup, now: Now, step: Step) -> ClassicGroup:
+def downgrade_to_classic_group(group: ConsumerGroup, now: Now, step: Step) -> ClassicGroup:
     """The classic group of the remaining members, all of the classic protocol; it rebalances at once.
 
     The log gets one more member, which is gone already. A Coordinator of any release that reads the log finds this
@@ -112,11 +112,11 @@ def downgraded(group: ConsumerGroup, now: Now, step: Step) -> ClassicGroup:
         (protocol.name for protocol in members[0].protocols if protocol.name in common), members[0].protocols[0].name
     )
     saved = [
-        converted(
+        convert_struct(
             member,
             SavedMember,
             assignment=write_assignment(
-                read_subscription(member.protocols[0].metadata).version, by_name(member.owned, group.topics)
+                read_subscription(member.protocols[0].metadata).version, topic_ids_to_names(member.owned, group.topics)
             ),
             behind=member.epoch if member.epoch < group.group_epoch else -1,
         )
@@ -139,6 +139,6 @@ def downgraded(group: ConsumerGroup, now: Now, step: Step) -> ClassicGroup:
         assigned=True,
         members=[*saved, gone],
     )
-    classic = _classic(group, value, now, step)
-    classic.expel(gone.member_id, now, step)
+    classic = _replace_with_classic_group(group, value, now, step)
+    classic.evict_member(gone.member_id, now, step)
     return classic

@@ -30,14 +30,14 @@ class Offsets:
         return bool(self.committed or self.in_doubt)
 
     @property
-    def newest(self) -> dict[tuple[str, int], OffsetValue]:
+    def newest_offsets(self) -> dict[tuple[str, int], OffsetValue]:
         """The newest write of each position, in doubt or not."""
         return self.committed | self.in_doubt
 
     @property
     def topic_ids(self) -> set[str]:
         """The topics in which the group has positions."""
-        return {value.topic_id for value in self.newest.values()}
+        return {value.topic_id for value in self.newest_offsets.values()}
 
     def commit(
         self, offsets: list[OffsetToCommit], now: Now, *, pending: bool = False
@@ -50,7 +50,7 @@ class Offsets:
                 codes.append(errors.OffsetMetadataTooLargeError.code)
                 continue
             codes.append(0)
-            value = _value(wanted, now.wall_ms)
+            value = _to_offset_value(wanted, now.wall_ms)
             records.append(GroupRecord(OffsetKey(self.group, wanted.topic, wanted.partition), value))
         for record in records:
             self.apply(record, pending=pending)
@@ -68,13 +68,13 @@ class Offsets:
             assert isinstance(record.value, OffsetValue)
             (self.in_doubt if pending or place in self.in_doubt else self.committed)[place] = record.value
 
-    def doubts(self, partitions: list[tuple[str, int]] | None) -> bool:
+    def is_any_in_doubt(self, partitions: list[tuple[str, int]] | None) -> bool:
         """Whether the position of one of these partitions is in doubt. None means all partitions."""
         return bool(self.in_doubt) and (
             partitions is None or any(partition in self.in_doubt for partition in partitions)
         )
 
-    def settle(self, asked: Mapping[tuple[str, int], OffsetValue], found: list[OffsetToCommit]) -> None:
+    def resolve_in_doubt(self, asked: Mapping[tuple[str, int], OffsetValue], found: list[OffsetToCommit]) -> None:
         """Take over the stable positions that the index has ``found`` after it had read the writes in ``asked``."""
         for result in found:
             place = result.topic, result.partition
@@ -84,7 +84,7 @@ class Offsets:
             if result == OffsetToCommit(topic=result.topic, partition=result.partition, offset=-1):
                 self.committed.pop(place, None)
             else:
-                self.committed[place] = _value(result, written.commit_time_ms)
+                self.committed[place] = _to_offset_value(result, written.commit_time_ms)
 
     def fetch(self, partitions: list[tuple[str, int]] | None, *, stable: bool = False) -> list[OffsetToCommit]:
         """The committed positions, with offset -1 where there is none; all of them if ``partitions`` is None.
@@ -124,11 +124,11 @@ class Offsets:
             self.apply(record)
         return records
 
-    def of_topics(self, topic_ids: Collection[str]) -> list[tuple[str, int]]:
+    def partitions_of_topics(self, topic_ids: Collection[str]) -> list[tuple[str, int]]:
         """The partitions whose positions were committed for topics of these ids."""
-        return [key for key, value in self.newest.items() if value.topic_id in topic_ids]
+        return [key for key, value in self.newest_offsets.items() if value.topic_id in topic_ids]
 
-    def expired(
+    def expired_partitions(
         self, now: Now, *, idle_since_ms: int | None, subscribed: frozenset[str] | None
     ) -> list[tuple[str, int]]:
         """Positions past their retention (KIP-211).
@@ -147,7 +147,7 @@ class Offsets:
         return gone
 
 
-def _value(position: OffsetToCommit, commit_time_ms: int) -> OffsetValue:
+def _to_offset_value(position: OffsetToCommit, commit_time_ms: int) -> OffsetValue:
     return OffsetValue(
         offset=position.offset,
         commit_time_ms=commit_time_ms,

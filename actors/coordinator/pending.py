@@ -31,7 +31,7 @@ class Pending:
     def __contains__(self, group: str) -> bool:
         return group in self._writes
 
-    def is_open(self, producer_id: int) -> bool:
+    def has_open_transaction(self, producer_id: int) -> bool:
         """Whether this producer has written a record since its last marker."""
         return producer_id in self._keys
 
@@ -42,15 +42,15 @@ class Pending:
         writes[producer_id] = _Write(record)
         self._keys.setdefault(producer_id, {})[record.key] = group
 
-    def overtake(self, group: str, record: Stored) -> None:
+    def supersede_writes(self, group: str, record: Stored) -> None:
         """Take a record outside of any transaction. The earlier writes of its key can no longer count."""
         for producer_id, write in list(self._writes.get(group, {}).get(record.key, {}).items()):
             write.overtaken = True
             if record.value is None:
                 del self._keys[producer_id][record.key]
-                self._remove(producer_id, group, record.key)
+                self._remove_write(producer_id, group, record.key)
 
-    def end(self, producer_id: int, commit: bool) -> list[tuple[str, Stored | None]]:
+    def end_transaction(self, producer_id: int, commit: bool) -> list[tuple[str, Stored | None]]:
         """Take a marker. Returns the group of each write, with the record if the record counts from now on."""
         ended = []
         for key, group in self._keys.pop(producer_id, {}).items():
@@ -58,11 +58,11 @@ class Pending:
                 if other == producer_id or not commit:
                     break
                 earlier.overtaken = True
-            write = self._remove(producer_id, group, key)
+            write = self._remove_write(producer_id, group, key)
             ended.append((group, write.record if commit and not write.overtaken else None))
         return ended
 
-    def _remove(self, producer_id: int, group: str, key: bytes) -> _Write:
+    def _remove_write(self, producer_id: int, group: str, key: bytes) -> _Write:
         keys = self._writes[group]
         write = keys[key].pop(producer_id)
         if not keys[key]:
@@ -71,6 +71,6 @@ class Pending:
             del self._writes[group]
         return write
 
-    def of(self, group: str) -> dict[bytes, Stored]:
+    def records_of_group(self, group: str) -> dict[bytes, Stored]:
         """The newest pending record of each of the group's keys."""
         return {key: next(reversed(writes.values())).record for key, writes in self._writes.get(group, {}).items()}

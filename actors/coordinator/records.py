@@ -15,7 +15,7 @@ from ..messages import GroupProtocol, TopicPartitions
 S = TypeVar("S", bound=msgspec.Struct)
 
 
-def converted(source: msgspec.Struct, kind: type[S], /, **others: object) -> S:
+def convert_struct(source: msgspec.Struct, kind: type[S], /, **others: object) -> S:
     """A ``kind`` with these fields. Each further field that ``source`` has under the same name is taken from there."""
     same = {name: getattr(source, name) for name in kind.__struct_fields__ if name in source.__struct_fields__}
     return kind(**same | others)

@@ -17,7 +17,7 @@ from logeion.wire import errors
 from ..messages import ConsumerHeartbeatAnswered, DescribedMember, GroupDescribed, ShareHeartbeat, TopicPartitions
 from ..settings.sections import GroupsSection
 from .consumer import JOIN, LEAVE
-from .records import GroupKey, GroupRecord, MemberKey, ShareMemberValue, ShareValue, converted
+from .records import GroupKey, GroupRecord, MemberKey, ShareMemberValue, ShareValue, convert_struct
 from .step import Known, Now, Step
 
 SHARE, ASSIGNOR = "share", "all"
@@ -45,9 +45,9 @@ class ShareGroup:
     def heartbeat(self, request: ShareHeartbeat, known: Known, now: Now, step: Step) -> ConsumerHeartbeatAnswered:
         """Answer a heartbeat that ``check_heartbeat`` has let pass. Raises ``KafkaError``, and then changes nothing."""
         member_id, epoch = request.member_id, request.member_epoch
-        before = self._member(request)
+        before = self._validate_member(request)
         if epoch == LEAVE:
-            self._remove(member_id, step)
+            self._remove_member(member_id, step)
             return ConsumerHeartbeatAnswered(member_id=member_id, member_epoch=LEAVE)
         member = before or ShareMemberValue(client_id=request.client_id, client_host=request.client_host)
         if request.rack_id is not None:
@@ -61,17 +61,17 @@ class ShareGroup:
         if member != before:
             self.members[member_id] = member
             step.records.append(GroupRecord(MemberKey(self.group, member_id), member))
-        self._renew(member_id, now)
+        self._renew_session(member_id, now)
         # A member that has missed an answer still sends its earlier epoch.
         news = epoch != member.member_epoch or request.subscribed_topics is not None
         return ConsumerHeartbeatAnswered(
             member_id=member_id,
             member_epoch=member.member_epoch,
             heartbeat_interval_ms=self.settings.share_heartbeat_interval_ms,
-            assignment=self._partitions(member.subscribed_topics) if news else None,
+            assignment=self._topic_partitions(member.subscribed_topics) if news else None,
         )
 
-    def _member(self, request: ShareHeartbeat) -> ShareMemberValue | None:
+    def _validate_member(self, request: ShareHeartbeat) -> ShareMemberValue | None:
         """The member that sent this heartbeat; None for a new one."""
         member, epoch = self.members.get(request.member_id), request.member_epoch
         if member is None and epoch != JOIN:
@@ -86,11 +86,11 @@ class ShareGroup:
             )
         return member
 
-    def _renew(self, member_id: str, now: Now) -> None:
+    def _renew_session(self, member_id: str, now: Now) -> None:
         self._expires[member_id] = expires = now.mono + self.settings.share_session_timeout_ms / 1000
         self.deadline = min(self.deadline, expires)
 
-    def _remove(self, member_id: str, step: Step) -> None:
+    def _remove_member(self, member_id: str, step: Step) -> None:
         del self.members[member_id], self._expires[member_id]
         step.records.append(GroupRecord(MemberKey(self.group, member_id), None))
 
@@ -104,7 +104,7 @@ class ShareGroup:
         """Forget topics in which the group has no state any more."""
         self._set_topics({name: topic for name, topic in self.topics.items() if name not in names}, step)
 
-    def topics_changed(self, known: Known, now: Now, step: Step) -> None:
+    def on_topics_changed(self, known: Known, now: Now, step: Step) -> None:
         """Follow the topics that were created, deleted or given more partitions."""
         names = {name for member in self.members.values() for name in member.subscribed_topics}
         names.update(name for name, (topic_id, _) in self.topics.items() if known.get(name, ("", 0))[0] == topic_id)
@@ -116,7 +116,7 @@ class ShareGroup:
             self.group_epoch += 1
             step.records.append(GroupRecord(GroupKey(self.group), ShareValue(self.group_epoch, topics)))
 
-    def _partitions(self, names: Iterable[str]) -> list[TopicPartitions]:
+    def _topic_partitions(self, names: Iterable[str]) -> list[TopicPartitions]:
         return [
             TopicPartitions(topic_id=topic[0], partitions=list(range(topic[1])), name=name)
             for name in names
@@ -125,16 +125,16 @@ class ShareGroup:
 
     # Timers, log
 
-    def elapsed(self, now: Now, step: Step) -> None:
+    def on_timer(self, now: Now, step: Step) -> None:
         """Remove the members whose session has lapsed."""
         for member_id in [member_id for member_id, expires in self._expires.items() if expires <= now.mono]:
-            self._remove(member_id, step)
+            self._remove_member(member_id, step)
         self.deadline = min(self._expires.values(), default=math.inf)
 
-    def loaded(self, now: Now) -> None:
+    def on_loaded(self, now: Now) -> None:
         """Start the clocks after the log is read: each member has a whole session."""
         for member_id in self.members:
-            self._renew(member_id, now)
+            self._renew_session(member_id, now)
 
     def describe(self) -> GroupDescribed:
         """The group's description for administrators."""
@@ -146,9 +146,9 @@ class ShareGroup:
             assignor=ASSIGNOR,
             group_epoch=self.group_epoch,
             assignment_epoch=self.group_epoch,
-            topics=self._partitions(sorted(self.topics)),
+            topics=self._topic_partitions(sorted(self.topics)),
             members=[
-                converted(member, DescribedMember, member_id=member_id, instance_id=None)
+                convert_struct(member, DescribedMember, member_id=member_id, instance_id=None)
                 for member_id, member in self.members.items()
             ],
         )

@@ -16,7 +16,7 @@ from logeion.wire.errors import EncodeError, WireError
 from logeion.wire.records import Record
 
 from . import kafka_schemas as kafka
-from .kafka_records import Part, check, join, owner, split
+from .kafka_records import Part, join_parts, owning_record_key, split_record, validate_part
 from .records import GroupRecord, Key, OffsetKey, decode, encode
 
 # The record header for what Kafka's schemas have no field for.
@@ -37,11 +37,11 @@ class Stored(msgspec.Struct, frozen=True, array_like=True, gc=False):
     extra: bytes = b""
 
     @classmethod
-    def of(cls, record: Record) -> Stored:
+    def from_record(cls, record: Record) -> Stored:
         """A record that was read from a batch."""
         return cls(record.key or b"", record.value, dict(record.headers).get(HEADER) or b"")
 
-    def record(self, offset: int = 0, timestamp: int = -1) -> Record:
+    def to_record(self, offset: int = 0, timestamp: int = -1) -> Record:
         """The record for a batch."""
         return Record(offset, timestamp, self.key, self.value, [(HEADER, self.extra)] if self.extra else [])
 
@@ -56,30 +56,30 @@ def is_msgpack(key: bytes) -> bool:
     return key >= b"\x80"
 
 
-def key_of(key: bytes) -> Key:
+def decode_owning_key(key: bytes) -> Key:
     """The key of the machine's record that a stored key belongs to. Raises one of ``UNREADABLE``."""
-    return decode(key, None).key if is_msgpack(key) else owner(*kafka.read_key(key))
+    return decode(key, None).key if is_msgpack(key) else owning_record_key(*kafka.decode_key(key))
 
 
-def checked_key(stored: Stored) -> Key:
-    """As ``key_of``, but the value must be readable too."""
+def validate_and_decode_key(stored: Stored) -> Key:
+    """As ``decode_owning_key``, but the value must be readable too."""
     if is_msgpack(stored.key):
         return decode(stored.key, stored.value).key
-    kind, key = kafka.read_key(stored.key)
+    kind, key = kafka.decode_key(stored.key)
     if stored.value is not None:
-        check(Part(key, kafka.read_value(kind, stored.value), stored.extra))
-    return owner(kind, key)
+        validate_part(Part(key, kafka.decode_value(kind, stored.value), stored.extra))
+    return owning_record_key(kind, key)
 
 
-def keys_of(key: OffsetKey) -> list[bytes]:
+def stored_key_variants(key: OffsetKey) -> list[bytes]:
     """The keys under which the log may hold this position."""
     keys = [encode(GroupRecord(key, None))[0]]
     with contextlib.suppress(EncodeError):
-        keys.append(kafka.write_key(kafka.OFFSET_COMMIT, kafka.OfPartition(key.group, key.topic, key.partition)))
+        keys.append(kafka.encode_key(kafka.OFFSET_COMMIT, kafka.OfPartition(key.group, key.topic, key.partition)))
     return keys
 
 
-def assemble(records: Iterable[Stored]) -> list[GroupRecord]:
+def assemble_group_records(records: Iterable[Stored]) -> list[GroupRecord]:
     """The machine's records, from the newest stored record of each key. Raises one of ``UNREADABLE``.
 
     If both formats have a record, an older release wrote the msgpack one after an unsafe downgrade. That one counts.
@@ -93,9 +93,11 @@ def assemble(records: Iterable[Stored]) -> list[GroupRecord]:
             record = decode(stored.key, stored.value)
             whole[record.key] = record
         else:
-            kind, key = kafka.read_key(stored.key)
-            parts.setdefault(owner(kind, key), []).append(Part(key, kafka.read_value(kind, stored.value), stored.extra))
-    joined = [GroupRecord(key, join(some)) for key, some in parts.items() if key not in whole]
+            kind, key = kafka.decode_key(stored.key)
+            parts.setdefault(owning_record_key(kind, key), []).append(
+                Part(key, kafka.decode_value(kind, stored.value), stored.extra)
+            )
+    joined = [GroupRecord(key, join_parts(some)) for key, some in parts.items() if key not in whole]
     return [*(record for record in joined if record.value is not None), *whole.values()]
 
 
@@ -106,14 +108,14 @@ class GroupStore:
         self.kafka_format: bool = False
         self._held: dict[Key, dict[bytes, Stored]] = {}
         for stored in held:
-            self._held.setdefault(key_of(stored.key), {})[stored.key] = stored
+            self._held.setdefault(decode_owning_key(stored.key), {})[stored.key] = stored
 
     @property
     def began_to_migrate(self) -> bool:
         """Whether any record of the group is in Kafka's format."""
         return any(not is_msgpack(key) for parts in self._held.values() for key in parts)
 
-    def write(self, record: GroupRecord) -> list[Stored]:
+    def encode_changes(self, record: GroupRecord) -> list[Stored]:
         """What to append in one batch: tombstones for the keys that are no longer used, then the changed parts."""
         before = self._held.pop(record.key, {})
         after = {stored.key: stored for stored in self._encode(record)}
@@ -130,18 +132,20 @@ class GroupStore:
             return []
         if self.kafka_format:
             try:
-                return [Stored(*kafka.write(part.key, part.value), part.extra) for part in split(record)]
+                return [Stored(*kafka.encode_record(part.key, part.value), part.extra) for part in split_record(record)]
             except EncodeError:
                 pass  # Kafka's format cannot hold an id of 32 KiB or more, so this record stays msgpack.
         return [Stored(*encode(record))]
 
-    def migrate(self) -> list[list[Stored]]:
+    def migrate_to_kafka_format(self) -> list[list[Stored]]:
         """Write Kafka's format from now on. Returns the msgpack records, rewritten; no inner list may be split."""
         if self.kafka_format:
             return []
         self.kafka_format = True
-        old = assemble(part for parts in self._held.values() for part in parts.values() if is_msgpack(part.key))
-        return [self.write(record) for record in old if not is_msgpack(self._encode(record)[0].key)]
+        old = assemble_group_records(
+            part for parts in self._held.values() for part in parts.values() if is_msgpack(part.key)
+        )
+        return [self.encode_changes(record) for record in old if not is_msgpack(self._encode(record)[0].key)]
 
 
 _packed: msgspec.msgpack.Decoder[list[tuple[Stored, bool]]] = msgspec.msgpack.Decoder(list[tuple[Stored, bool]])

@@ -67,22 +67,22 @@ class _Partition:
     def is_behind(self, now: float) -> bool:
         return now - self.goal_at >= BEHIND_S
 
-    def is_idle_behind(self, now: float) -> bool:
+    def is_idle_and_behind(self, now: float) -> bool:
         return self.is_behind(now) and now - self.moved_at >= STUCK_S
 
-    def is_standalone(self, now: float) -> bool:
+    def has_standalone_consumer(self, now: float) -> bool:
         """One commit alone may be an operator's reset."""
         before, last = self.standalone_at
         return now - last < STUCK_S and last - before < STUCK_S
 
     @property
     def was_read_by_command(self) -> bool:
-        return self.member is not None and self.member.is_command
+        return self.member is not None and self.member.is_cli_consumer
 
     def end_standstill(self) -> None:
         self.standstill_at, self.assigned_s, self.attempts = None, 0.0, 0
 
-    def is_overtaken(self, log: LogEnds) -> bool:
+    def has_newly_missed_offsets(self, log: LogEnds) -> bool:
         """Whether offsets are gone that the last sample has neither seen committed nor counted as missed."""
         return self.committed is not None and max(self.committed, self.read_to, self.missed_to) < log.start
 
@@ -96,7 +96,7 @@ class _Partition:
             if members:
                 is_own = any(gap.client_id[:TEXT_MAX] == member.client_id for member in members)
             else:
-                is_own = gap.offset == self.committed or self.indirect or self.is_standalone(now)
+                is_own = gap.offset == self.committed or self.indirect or self.has_standalone_consumer(now)
             first = max(gap.offset, self.read_to, self.missed_to)
             if is_own and self.committed <= gap.offset and first < gap.start <= committed:
                 new, self.missed_to = new + gap.start - first, gap.start
@@ -106,8 +106,8 @@ class _Partition:
         """The newly deleted offsets after the committed one. A working consumer may have fetched them already."""
         if committed is None or committed >= log.start:
             return 0
-        if had_members or self.assigned or self.is_standalone(now):
-            if committed != self.committed or not self.is_idle_behind(now):
+        if had_members or self.assigned or self.has_standalone_consumer(now):
+            if committed != self.committed or not self.is_idle_and_behind(now):
                 return 0
         elif self.was_read_by_command:
             return 0
@@ -122,7 +122,7 @@ class _Partition:
             self.missed, self.missed_until = new + (self.missed if now < self.missed_until else 0), math.inf
         return new
 
-    def take_offsets(self, committed: int | None, log: LogEnds, now: float, elapsed: float) -> bool:
+    def update_offsets(self, committed: int | None, log: LogEnds, now: float, elapsed: float) -> bool:
         """Take over the group's offset and the log's ends. Returns whether the offset has moved."""
         moved, self.committed = committed != self.committed, committed
         self.moved_at = now if moved or self.end < 0 else self.moved_at
@@ -144,9 +144,9 @@ class _Partition:
         self.at_transaction, self.saw_transaction = at_transaction, sees_transaction
         return moved
 
-    def take_member(self, member: Member | None, now: float, elapsed: float) -> None:
+    def update_member(self, member: Member | None, now: float, elapsed: float) -> None:
         """A member has had the partition since the last sample; None if it is not known which one."""
-        if now - self.assigned_at > NEW_RUN_S and not self.make_history(now).has_failed:
+        if now - self.assigned_at > NEW_RUN_S and not self.make_history(now).members_left_stuck:
             self.end_standstill()
         if self.standstill_at is not None:
             self.assigned_s += elapsed
@@ -164,7 +164,7 @@ class _Partition:
             attempts=self.attempts,
             at_transaction=self.at_transaction,
             last_member=self.member,
-            standalone=self.is_standalone(now),
+            standalone=self.has_standalone_consumer(now),
             read_to=self.read_to,
             missed=self.missed if now < self.missed_until else 0,
             arrivals=round(self.arrivals),
@@ -196,7 +196,7 @@ class _Group:
     def is_active(self, now: float) -> bool:
         return self.changed or self.members > 0 or now - self.active_at < STUCK_S or bool(self.unreported)
 
-    def sample(
+    def sample_progress(
         self,
         group: GroupPositions,
         image: MetadataImage,
@@ -222,9 +222,9 @@ class _Group:
             if missed:
                 self.unreported[image.topics[key[0]].name] += missed
             has_backlog = partition.is_behind(now) and offsets.get(key, 0) < partition.end - log.trailing
-            moved = partition.take_offsets(offsets.get(key), log, now, elapsed)
+            moved = partition.update_offsets(offsets.get(key), log, now, elapsed)
             if key in readers or unassigned:
-                partition.take_member(readers.get(key), now, elapsed)
+                partition.update_member(readers.get(key), now, elapsed)
             elif moved and not partition.assigned and (group.members or self.members):
                 partition.indirect = True
             elif moved and not partition.assigned:
@@ -241,7 +241,7 @@ class _Group:
             is_quiet = partition.committed is None and not partition.has_grown and bool(offsets)
             if waits_its_turn or is_quiet or (partition.was_read_by_command and not partition.assigned):
                 partition.end_standstill()
-        self.is_standalone = any(partition.is_standalone(now) for partition in self.partitions.values())
+        self.is_standalone = any(partition.has_standalone_consumer(now) for partition in self.partitions.values())
         if group.members:
             self.first_present_at, self.present_at = min(self.first_present_at, now), now
             self.present_s += elapsed
@@ -251,7 +251,7 @@ class _Group:
 
     def measure_absence(self, now: float) -> float:
         """How long the group has had no members, if it usually has some; otherwise 0."""
-        read = [known for known in self.partitions.values() if known.member and not known.member.is_command]
+        read = [known for known in self.partitions.values() if known.member and not known.member.is_cli_consumer]
         # A short run is a job's, unless it has ended in a standstill.
         has_settled = self.present_s >= STUCK_S or any(known.assigned_s > COMMIT_S for known in read)
         is_service = bool(read) and has_settled and self.present_s >= (self.present_at - self.first_present_at) / 2
@@ -277,22 +277,22 @@ class GroupWatch:
         if name not in self.groups and not is_receipt(name) and not name.startswith(REDRIVE_PREFIX):
             self.groups[name] = _Group(before)
 
-    def note_change(self, name: str) -> bool:
+    def mark_changed(self, name: str) -> bool:
         """The group changes. Returns whether it is new or returns after a pause, so that a sample is due."""
         if (group := self.groups.get(name)) is None:
             return False
         group.changed = True
         return not group.members and not group.is_standalone
 
-    def lacks_visitors(self, name: str) -> bool:
+    def lacks_recent_assignees(self, name: str) -> bool:
         """Whether no member with partitions was noted since the last sample."""
         return name in self.groups and not self.groups[name].visitors
 
-    def note_visitors(self, group: GroupPositions) -> None:
+    def record_recent_assignees(self, group: GroupPositions) -> None:
         """The group's members have changed."""
         self.groups[group.group].visitors = [assignee for assignee in group.assignees if assignee.topics]
 
-    def list_notable(self) -> list[str]:
+    def list_notable_groups(self) -> list[str]:
         """The groups that may need attention: those that have had a consumer, or have missed offsets."""
         return [
             name
@@ -318,22 +318,24 @@ class GroupWatch:
                 yield None
         return topics
 
-    def take_logs(self, logs: Mapping[Key, LogEnds]) -> None:
+    def begin_sample(self, logs: Mapping[Key, LogEnds]) -> None:
         """Begin a sample. The logs' figures must be older than the groups' offsets."""
         before, self._logs, self._gaps = self._logs, logs, {}
         self._trimmed = {key for key, log in logs.items() if key not in before or before[key].start != log.start}
 
-    def list_overtaken(self, now: float) -> list[str]:
+    def list_topics_needing_gaps(self, now: float) -> list[str]:
         """The ids of the topics whose gaps this sample needs."""
         active = (entry for group in self.groups.values() if group.is_active(now) for entry in group.partitions.items())
-        return sorted({key[0] for key, known in active if key in self._logs and known.is_overtaken(self._logs[key])})
+        return sorted(
+            {key[0] for key, known in active if key in self._logs and known.has_newly_missed_offsets(self._logs[key])}
+        )
 
-    def take_gaps(self, gaps: Iterable[FetchGap]) -> None:
+    def add_gaps(self, gaps: Iterable[FetchGap]) -> None:
         """Add the recent fetches of deleted offsets to this sample."""
         for gap in sorted(gaps, key=lambda gap: gap.offset):
             self._gaps.setdefault((gap.topic_id, gap.partition), []).append(gap)
 
-    def sample(self, names: Iterable[str], image: MetadataImage, now: float) -> Steps[list[OffsetsMissed]]:
+    def sample_progress(self, names: Iterable[str], image: MetadataImage, now: float) -> Steps[list[OffsetsMissed]]:
         """Compare these groups with the logs. Returns new losses."""
         reports: list[OffsetsMissed] = []
         for name in names:
@@ -344,7 +346,7 @@ class GroupWatch:
             if group is None or group.share:
                 del self.groups[name]
                 continue
-            watched.sample(group, image, self._logs, self._gaps, now)
+            watched.sample_progress(group, image, self._logs, self._gaps, now)
             if watched.unreported and now - watched.reported_at >= REPORT_S:
                 reports += (OffsetsMissed(group=name, topic=key, count=n) for key, n in watched.unreported.items())
                 watched.reported_at, watched.unreported = now, Counter()

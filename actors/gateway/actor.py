@@ -15,7 +15,7 @@ from ..lanes.intake import intake
 from ..lanes.lane import Lane
 from ..lanes.port_file import PortFile
 from ..runtime.files import reserve
-from ..runtime.process.usage import usage
+from ..runtime.process.usage import process_usage
 from ..runtime.shell import Shell
 from .dialler import Dialler
 from .port.console_port import ConsolePort
@@ -42,38 +42,38 @@ class GatewayShell(Shell):
             node=spec.node, config=config, data_dir=Path(spec.data_dir), loop=self.loop, system=self.system
         )
         cluster = self.gateway.cluster
-        cluster.tell_node = self.tell_node
+        cluster.tell_node = self.send_to_node
         cluster.node_lane = lambda: self.node_lane
         self.dialler: Dialler = Dialler(self.gateway, spec.run_dir)
         sockets = await self.bind_port()
         self.dialler.start()
         if config.node.gateways > 1:
-            await self.gateway.clients.limits.join(self._number)
+            await self.gateway.clients.limits.connect_to_other_gateways(self._gateway_number)
         # Until the metadata is known, clients wait in the sockets' backlog.
         while not await cluster.wait_until(lambda: bool(cluster.image.cluster_id), 10.0):
             log.warning("waiting for the controller")
-        await self._catch_up()
+        await self._catch_up_with_metadata()
         self.port: Port = self.serve_port(sockets)
         log.info("listening on %s", ", ".join(self.port.addresses))
-        self.on_node_lane()
+        self.on_node_lane_opened()
 
-    async def _catch_up(self) -> None:
+    async def _catch_up_with_metadata(self) -> None:
         """Wait for the newest metadata (G8): a restarted Controller knows only its snapshot at first."""
         config = self.config
         secured = config.acls.enabled or any(listener.uses_sasl for listener in config.listeners.all())
         while (secured or config.cluster.voters) and not await self.gateway.cluster.confirmation.catch_up():
-            if not secured and self._knows_its_leaders():
+            if not secured and self._has_current_local_leaders():
                 return
             log.warning("waiting for the leader of the metadata quorum, which knows the newest topics, users and ACLs")
 
-    def _knows_its_leaders(self) -> bool:
+    def _has_current_local_leaders(self) -> bool:
         """Whether leaders run on this host, all in the epochs that the image names. They can serve without a quorum."""
         image, leaders = self.gateway.cluster.image, self.gateway.cluster.leaders
         states = ((image.partition(*key), epoch) for key, epoch in leaders.items())
         return bool(leaders) and all(state is not None and state.leader_epoch >= epoch for state, epoch in states)
 
     @property
-    def _number(self) -> int:
+    def _gateway_number(self) -> int:
         """Which Gateway of its node this is, from 1 on."""
         return int(self.spec.actor.partition(".")[2] or 1)
 
@@ -81,9 +81,9 @@ class GatewayShell(Shell):
         """The sockets of all listeners, the same ports again after a restart."""
         listeners = self.config.listeners
         file = PortFile(self.spec.run_dir / "kafka-port", shared=self.config.node.gateways > 1)
-        port = await file.settle(listeners.bind, listeners.port, first=self._number == 1)
+        port = await file.choose_port(listeners.bind, listeners.port, first=self._gateway_number == 1)
         sockets = bind(listeners.bind, port, shared=file.shared)
-        reserve.retrying(self.spec.data_dir, lambda: file.keep(sockets[0].getsockname()[1]))
+        reserve.retry_on_full_disk(self.spec.data_dir, lambda: file.save_port(sockets[0].getsockname()[1]))
         for listener in listeners.more:
             # The command has chosen these ports, and has proved them free.
             sockets += bind(listener.bind, listener.port, shared=file.shared, setting="port in listeners.more")
@@ -93,7 +93,7 @@ class GatewayShell(Shell):
         """Take clients from now on."""
         intake.requests = self.gateway.clients.load
         port = Port(self.gateway.clients, sockets)
-        if self._number == 1:
+        if self._gateway_number == 1:
             self._console_port = ConsolePort(self.gateway.cluster, port.admit_console)
         return port
 
@@ -106,16 +106,16 @@ class GatewayShell(Shell):
         self.gateway.close()
         await asyncio.sleep(0)
 
-    def on_node_lane(self) -> None:
+    def on_node_lane_opened(self) -> None:
         """Tell Node where clients connect, also a Node that has restarted."""
         if hasattr(self, "port"):
             # A new Node judges anew, and does not take back what the old one has said.
             self.gateway.cluster.cut_off_from = []
-            self.tell_node(m.ListenersBound(addresses=self.port.addresses))
+            self.send_to_node(m.ListenersBound(addresses=self.port.addresses))
 
-    def work(self) -> dict[str, m.Work]:
-        waiting = sum(connection.unanswered for connection in self.port.connections) if self.serves else 0
-        return {actor: m.Work(work.handler_s, waiting) for actor, work in super().work().items()}
+    def work_metrics(self) -> dict[str, m.Work]:
+        waiting = sum(connection.pending_request_count for connection in self.port.connections) if self.serves else 0
+        return {actor: m.Work(work.handler_s, waiting) for actor, work in super().work_metrics().items()}
 
     def disconnect_clients(self, reason: str) -> None:
         for connection in list(self.port.connections) if self.serves else ():
@@ -124,25 +124,25 @@ class GatewayShell(Shell):
     # What Node says
 
     @handles(m.PartitionRunning, m.PartitionStopped)
-    def _leader_changed(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
-        self.dialler.node_said(message)
+    def _on_leader_changed(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
+        self.dialler.on_node_message(message)
 
     @handles(m.CoordinatorRunning, m.CoordinatorStopped, m.IndexRunning, m.IndexStopped)
-    def _coordinator_changed(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
-        self.gateway.groups.node_said(message)
+    def _on_coordinator_changed(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
+        self.gateway.groups.on_node_message(message)
 
     @handles(m.QueueRefused)
-    def _queue_refused(self, lane: Lane, request: int, message: m.QueueRefused) -> None:
-        self.gateway.queues.links.refused(message)
+    def _on_queue_refused(self, lane: Lane, request: int, message: m.QueueRefused) -> None:
+        self.gateway.queues.links.on_queue_refused(message)
 
     @handles(m.DiskHangs)
-    def _disk_hangs(self, lane: Lane, request: int, message: m.DiskHangs) -> None:
+    def _on_disk_hang(self, lane: Lane, request: int, message: m.DiskHangs) -> None:
         """This host's Controller may wait for the disk. Clients would then get old metadata here, again and again."""
         if hasattr(self, "port"):
-            self.port.refuse(REFUSE_S, "the node's disk hangs")
+            self.port.refuse_connections_for(REFUSE_S, "the node's disk hangs")
 
     @handles(m.CutOffJudged)
-    def _cut_off_judged(self, lane: Lane, request: int, message: m.CutOffJudged) -> None:
+    def _on_node_isolation(self, lane: Lane, request: int, message: m.CutOffJudged) -> None:
         """Other nodes may lead by now. A client asks them only when it loses its connection."""
         cluster = self.gateway.cluster
         if message.nodes and not cluster.cut_off_from:
@@ -150,7 +150,7 @@ class GatewayShell(Shell):
         cluster.cut_off_from = message.nodes
 
     @handles(m.DescribeLogs)
-    def _counters(self, lane: Lane, request: int, asked: m.DescribeLogs) -> m.LogsDescribed:
+    def _on_describe_logs(self, lane: Lane, request: int, asked: m.DescribeLogs) -> m.LogsDescribed:
         if asked.gaps:
             gaps = self.gateway.partitions.gaps.list_recent(set(asked.topics or ()), self.loop.time())
             return m.LogsDescribed(logs=[], gaps=gaps)
@@ -163,9 +163,9 @@ class GatewayShell(Shell):
         listeners.update(Counter(connection.listener.label for connection in connections))
         return m.LogsDescribed(
             logs=[],
-            traffic={topic_id: counters.told() for topic_id, counters in self.gateway.partitions.traffic.items()},
+            traffic={topic_id: counters.snapshot() for topic_id, counters in self.gateway.partitions.traffic.items()},
             connections=listeners,
-            usage=usage() if asked.own else None,
+            usage=process_usage() if asked.own else None,
             failed_logins=clients.failed_logins,
             denials=access.denials if access else 0,
             throttled=clients.limits.throttled,

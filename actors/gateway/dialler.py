@@ -11,9 +11,9 @@ from pathlib import Path
 from logeion.log.steps import Steps
 
 from .. import messages as m
-from ..lanes.kept_lane import reach
+from ..lanes.kept_lane import dial_until_accepted
 from ..lanes.lane import Lane
-from ..lanes.metadata_lane import MetadataLane, records_of
+from ..lanes.metadata_lane import MetadataLane, iter_commit_records
 from ..lanes.pool import LanePool
 from ..lanes.stream import Frame
 from ..metadata.image import Key, MetadataRecord, PartitionChanged
@@ -28,7 +28,7 @@ LONGEST_S = 1.0
 
 
 class Dialler:
-    """Opens these lanes. Node's messages (``node_said``) tell which leaders run and can be dialled."""
+    """Opens these lanes. Node's messages (``on_node_message``) tell which leaders run and can be dialled."""
 
     def __init__(self, gateway: GatewayState, run_dir: Path) -> None:
         self._gateway = gateway
@@ -37,10 +37,12 @@ class Dialler:
         self._run_dir = run_dir
         # The epochs of the leaders that run according to Node.
         self._running: dict[Key, int] = cluster.leaders
-        self._pool: LanePool[Key] = LanePool(cluster.loop, self._reach, on_open=self._opened, on_closed=self._closed)
+        self._pool: LanePool[Key] = LanePool(
+            cluster.loop, self._dial_until_connected, on_open=self._on_lane_opened, on_closed=self._on_lane_closed
+        )
         # The partitions whose link waits for a lane.
         self._wanted: dict[Key, None] = {}
-        cluster.want_leader = self._want
+        cluster.want_leader = self._request_leader_lane
         self._controller: MetadataLane | None = None
         # The metadata up to this offset is applied, or waits in the line.
         self._heard = 0
@@ -50,7 +52,7 @@ class Dialler:
         """Dial the Controller; partitions follow when Node names them."""
         cluster = self._cluster
         self._controller = cluster.subscribe(
-            self._run_dir, self._take, lambda: max(cluster.applied, self._heard), packed=True
+            self._run_dir, self._on_metadata_commit, lambda: max(cluster.applied, self._heard), packed=True
         )
 
     def close(self) -> None:
@@ -61,20 +63,20 @@ class Dialler:
             self._controller.close()
         self._pool.close()
 
-    def _take(self, message: m.Committed) -> None:
+    def _on_metadata_commit(self, message: m.Committed) -> None:
         self._heard = max(self._heard, message.next_offset)
-        self._line.keep_up(self._apply(message))
+        self._line.add_with_backpressure(self._apply_metadata_commit(message))
 
-    def _apply(self, message: m.Committed) -> Steps[None]:
+    def _apply_metadata_commit(self, message: m.Committed) -> Steps[None]:
         """Clients must never see a part of a topic. So topics are prepared in steps, but applied at once.
 
         Many ACLs, users or quotas are applied in steps.
         """
         cluster = self._cluster
         records: list[MetadataRecord] = []
-        for record in records_of(message):
+        for record in iter_commit_records(message):
             if type(record) is PartitionChanged:
-                cluster.image.share_lists(record)
+                cluster.image.intern_replica_lists(record)
             records.append(record)
             if not len(records) % PIECE:
                 yield None
@@ -82,16 +84,16 @@ class Dialler:
         offset, done = message.offset, 0
         for cut in () if message.snapshot else range(PIECE, len(records), PIECE):
             if isinstance(records[cut], SecurityRecord):
-                self._gateway.apply(offset + done, offset + cut, records[done:cut], False)
+                self._gateway.apply_metadata(offset + done, offset + cut, records[done:cut], False)
                 done = cut
                 yield None
-        self._gateway.apply(offset + done, message.next_offset, records[done:], message.snapshot)
+        self._gateway.apply_metadata(offset + done, message.next_offset, records[done:], message.snapshot)
         for key in list(self._wanted):
-            self._dial(key)
+            self._dial_leader_if_ready(key)
 
     # Partitions -----------------------------------------------------------------------------------------------------
 
-    def node_said(self, message: m.AnyMessage) -> None:
+    def on_node_message(self, message: m.AnyMessage) -> None:
         """Handle Node's PartitionRunning or PartitionStopped."""
         if isinstance(message, m.PartitionRunning):
             key = (message.topic_id, message.partition)
@@ -100,12 +102,12 @@ class Dialler:
             self._pool.cancel_dial(key, "Node has named a leader")
             link, lane = self._partitions.links.get(key), self._pool.get(key)
             if link is not None:
-                link.runs(epoch)
+                link.on_leader_running(epoch)
             if lane is not None and lane.peer is not None and (lane.peer.epoch or 0) < epoch:
                 # The link then wants a lane to the new leader, if something waits for it.
-                lane.retire("a newer leader serves")
-            self._dial(key)
-            self._partitions.changed([key])
+                lane.close_when_drained("a newer leader serves")
+            self._dial_leader_if_ready(key)
+            self._partitions.notify_changed([key])
         elif isinstance(message, m.PartitionStopped):
             key = (message.topic_id, message.partition)
             if self._running.get(key, -1) <= message.epoch:
@@ -113,53 +115,53 @@ class Dialler:
                 self._pool.cancel_dial(key, "the leader has stopped")
                 link = self._partitions.links.get(key)
                 if link is not None:
-                    link.source.unreachable()
+                    link.source.on_leader_unreachable()
                 if key in self._wanted:
-                    self._hurry(key)
+                    self._request_partition_start(key)
             if message.cause:
-                self._partitions.partition_offline(*key, message.cause, message.code)
+                self._partitions.on_partition_offline(*key, message.cause, message.code)
 
-    def _want(self, key: Key) -> None:
+    def _request_leader_lane(self, key: Key) -> None:
         """Open a lane to this partition's leader as soon as one runs here."""
         if self._pool.get(key) is None:
             if key not in self._wanted and key not in self._running:
-                self._hurry(key)
+                self._request_partition_start(key)
             self._wanted[key] = None
-            self._dial(key)
+            self._dial_leader_if_ready(key)
 
-    def _hurry(self, key: Key) -> None:
+    def _request_partition_start(self, key: Key) -> None:
         self._cluster.tell_node(m.PartitionWanted(topic_id=key[0], partition=key[1]))
 
-    def _dial(self, key: Key) -> None:
+    def _dial_leader_if_ready(self, key: Key) -> None:
         """Dial this partition's leader, if its link waits for a lane, a leader runs, and the image places it here."""
         if key not in self._wanted or key not in self._running:
             return
         if key not in self._partitions.links:
             del self._wanted[key]
-        elif not self._cluster.leader_code(*key):
-            self._pool.need(key)
+        elif not self._cluster.leader_error_code(*key):
+            self._pool.get_or_start_dial(key)
 
-    async def _reach(self, key: Key) -> Lane:
+    async def _dial_until_connected(self, key: Key) -> Lane:
         """Dial until the leader that Node named answers, and the metadata log places it here."""
         cluster = self._cluster
         route, name = Route(*key, cluster.node, self._running[key]), m.leader_socket(*key)
         dial = partial(
-            dial_leader, cluster.system, route, name, self._run_dir, _too_early, or_later=True, timeout_s=None
+            dial_leader, cluster.system, route, name, self._run_dir, _drop_early_message, or_later=True, timeout_s=None
         )
-        return await reach(dial, lambda lane: not cluster.leader_code(*key), longest_s=LONGEST_S)
+        return await dial_until_accepted(dial, lambda lane: not cluster.leader_error_code(*key), longest_s=LONGEST_S)
 
-    def _opened(self, key: Key, lane: Lane) -> None:
+    def _on_lane_opened(self, key: Key, lane: Lane) -> None:
         topic = self._cluster.image.topic_by_id(key[0])
         assert lane.peer is not None and lane.peer.epoch is not None and topic is not None
         self._wanted.pop(key, None)
-        self._partitions.link(topic, key[1]).connected(lane, lane.peer.epoch)
-        self._partitions.changed([key])
+        self._partitions.get_or_create_link(topic, key[1]).on_connected(lane, lane.peer.epoch)
+        self._partitions.notify_changed([key])
 
-    def _closed(self, key: Key) -> None:
+    def _on_lane_closed(self, key: Key) -> None:
         link = self._partitions.links.get(key)
         if link is not None and link.lane is not None:
-            link.disconnected(link.lane)
+            link.on_disconnected(link.lane)
 
 
-def _too_early(lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+def _drop_early_message(lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
     """Drop what a leader says before its link has the lane."""

@@ -19,7 +19,16 @@ from ..runtime.cluster.permissions import ALTER, ALTER_CONFIGS, DESCRIBE, DESCRI
 from .access import cluster_refusals as refusals
 from .access import group_rules, queue_rules, topic_rules, transaction_rules
 from .access.acls import create_acls, delete_acls, describe_acls
-from .access.guards import Call, Rule, in_handler, on_cluster, on_group, on_transactional_id, open_to_all, whole
+from .access.guards import (
+    Call,
+    Rule,
+    authorized_by_handler,
+    cluster_acl_check,
+    group_acl_check,
+    open_to_all,
+    transactional_id_acl_check,
+    whole_request_rule,
+)
 from .access.quotas_admin import alter_client_quotas, describe_client_quotas
 from .access.users import alter_user_scram_credentials, describe_user_scram_credentials
 from .admin.cluster import alter_replica_log_dirs, describe_cluster, describe_log_dirs
@@ -31,7 +40,7 @@ from .admin.mirrors import administer_mirrors
 from .admin.quorum import add_raft_voter, describe_quorum, remove_raft_voter, unregister_broker, update_features
 from .admin.tiers import describe_tiers
 from .admin.topics import create_partitions, create_topics, delete_topics
-from .admin.topics_metadata import describe_topic_partitions, metadata
+from .admin.topics_metadata import describe_topic_partitions, handle_metadata
 from .groups.admin import consumer_group_describe, delete_groups, describe_groups, list_groups
 from .groups.membership import consumer_group_heartbeat, heartbeat, join_group, leave_group, sync_group
 from .groups.offsets import offset_commit, offset_delete, offset_fetch
@@ -40,22 +49,22 @@ from .port.connection import AsyncHandler, Clients, Direct, Exchange
 from .port.reauthentication import sasl_authenticate, sasl_handshake
 from .port.telemetry import get_telemetry_subscriptions, push_telemetry
 from .port.versions import api_versions
-from .queues.fetch import share_request, share_request_in_steps
+from .queues.fetch import handle_large_share_request, handle_share_request
 from .queues.members import share_group_describe, share_group_heartbeat
 from .queues.offsets import (
     alter_share_group_offsets,
+    delete_group_progress,
     delete_share_group_offsets,
     describe_share_group_offsets,
-    forget_progress,
 )
 from .queues.routing import Queues
 from .records.active_producers import describe_producers
 from .records.admin import delete_records, offset_for_leader_epoch, write_txn_markers
 from .records.copies import copy_records
-from .records.fetch import fetch, fetch_in_steps
+from .records.fetch import handle_fetch, handle_large_fetch
 from .records.list_offsets import list_offsets
 from .records.partitions import Partitions
-from .records.produce import produce, produce_in_steps
+from .records.produce import handle_large_produce, handle_produce
 from .records.transactional_offsets import txn_offset_commit
 from .transactions.admin import describe_transactions, list_transactions
 from .transactions.producer_ids import ProducerIds, init_producer_id
@@ -70,7 +79,7 @@ class ApiRow(NamedTuple):
     rule: Rule | None = None
 
 
-def api_rows(
+def build_api_table(
     cluster: ClusterView,
     clients: Clients,
     partitions: Partitions,
@@ -80,7 +89,9 @@ def api_rows(
 ) -> dict[str, ApiRow]:
     """The rows of one gateway, by the API's name."""
     metadata_cache, producer_ids = MetadataCache(), ProducerIds(cluster)
-    share = Direct(partial(share_request, queues, partitions), partial(share_request_in_steps, queues, partitions))
+    share = Direct(
+        partial(handle_share_request, queues, partitions), partial(handle_large_share_request, queues, partitions)
+    )
     return {
         # The connection
         "ApiVersions": ApiRow(partial(api_versions, clients), open_to_all),
@@ -91,10 +102,12 @@ def api_rows(
         # Records. Produce needs WRITE on each topic and on its transactional id. Fetch needs READ on each topic of its
         # session, at every attempt.
         "Produce": ApiRow(
-            Direct(partial(produce, partitions), partial(produce_in_steps, partitions), read_produce), in_handler
+            Direct(partial(handle_produce, partitions), partial(handle_large_produce, partitions), read_produce),
+            authorized_by_handler,
         ),
         "Fetch": ApiRow(
-            Direct(partial(fetch, partitions), partial(fetch_in_steps, partitions), read_fetch), in_handler
+            Direct(partial(handle_fetch, partitions), partial(handle_large_fetch, partitions), read_fetch),
+            authorized_by_handler,
         ),
         "ListOffsets": ApiRow(partial(list_offsets, cluster, partitions), topic_rules.list_offsets),
         "OffsetForLeaderEpoch": ApiRow(
@@ -102,43 +115,46 @@ def api_rows(
         ),
         "DeleteRecords": ApiRow(partial(delete_records, cluster, partitions), topic_rules.delete_records),
         "CopyRecords": ApiRow(
-            partial(copy_records, cluster, partitions), whole(on_cluster(ALTER), refusal=refusals.copy_records)
+            partial(copy_records, cluster, partitions),
+            whole_request_rule(cluster_acl_check(ALTER), refusal=refusals.refuse_copy_records),
         ),
         # Topics and settings
-        "Metadata": ApiRow(partial(metadata, cluster, metadata_cache), in_handler),
-        "DescribeTopicPartitions": ApiRow(partial(describe_topic_partitions, cluster), in_handler),
+        "Metadata": ApiRow(partial(handle_metadata, cluster, metadata_cache), authorized_by_handler),
+        "DescribeTopicPartitions": ApiRow(partial(describe_topic_partitions, cluster), authorized_by_handler),
         "CreateTopics": ApiRow(partial(create_topics, cluster), topic_rules.create_topics),
         "CreatePartitions": ApiRow(partial(create_partitions, cluster), topic_rules.create_partitions),
-        "DeleteTopics": ApiRow(partial(delete_topics, cluster), topic_rules.delete_topics),
+        "DeleteTopics": ApiRow(partial(delete_topics, cluster), topic_rules.authorize_delete_topics),
         "DescribeConfigs": ApiRow(partial(describe_configs, cluster), topic_rules.describe_configs),
         "AlterConfigs": ApiRow(partial(alter_configs, cluster), topic_rules.alter_configs),
         "IncrementalAlterConfigs": ApiRow(partial(incremental_alter_configs, cluster), topic_rules.alter_configs),
-        "ListConfigResources": ApiRow(partial(list_config_resources, cluster), whole(on_cluster(DESCRIBE_CONFIGS))),
+        "ListConfigResources": ApiRow(
+            partial(list_config_resources, cluster), whole_request_rule(cluster_acl_check(DESCRIBE_CONFIGS))
+        ),
         # Groups
         "FindCoordinator": ApiRow(
-            partial(find_coordinator, cluster, groups, transactions), group_rules.find_coordinator
+            partial(find_coordinator, cluster, groups, transactions), group_rules.authorize_find_coordinator
         ),
-        "JoinGroup": ApiRow(partial(join_group, cluster, groups), whole(on_group(READ))),
-        "SyncGroup": ApiRow(partial(sync_group, cluster, groups), whole(on_group(READ))),
-        "Heartbeat": ApiRow(partial(heartbeat, groups), whole(on_group(READ))),
-        "LeaveGroup": ApiRow(partial(leave_group, cluster, groups), whole(on_group(READ))),
+        "JoinGroup": ApiRow(partial(join_group, cluster, groups), whole_request_rule(group_acl_check(READ))),
+        "SyncGroup": ApiRow(partial(sync_group, cluster, groups), whole_request_rule(group_acl_check(READ))),
+        "Heartbeat": ApiRow(partial(heartbeat, groups), whole_request_rule(group_acl_check(READ))),
+        "LeaveGroup": ApiRow(partial(leave_group, cluster, groups), whole_request_rule(group_acl_check(READ))),
         "ConsumerGroupHeartbeat": ApiRow(
             partial(consumer_group_heartbeat, cluster, groups), group_rules.consumer_group_heartbeat
         ),
         "ConsumerGroupDescribe": ApiRow(partial(consumer_group_describe, groups), group_rules.consumer_group_describe),
         "DescribeGroups": ApiRow(partial(describe_groups, groups), group_rules.describe_groups),
-        "ListGroups": ApiRow(partial(list_groups, cluster, groups), group_rules.list_groups),
+        "ListGroups": ApiRow(partial(list_groups, cluster, groups), group_rules.list_authorized_groups),
         "DeleteGroups": ApiRow(
-            partial(delete_groups, groups, partial(forget_progress, queues)), group_rules.delete_groups
+            partial(delete_groups, groups, partial(delete_group_progress, queues)), group_rules.delete_groups
         ),
         "OffsetCommit": ApiRow(partial(offset_commit, cluster, groups), group_rules.offset_commit),
-        "OffsetFetch": ApiRow(partial(offset_fetch, cluster, groups), group_rules.offset_fetch),
+        "OffsetFetch": ApiRow(partial(offset_fetch, cluster, groups), group_rules.authorize_offset_fetch),
         "OffsetDelete": ApiRow(partial(offset_delete, cluster, groups), group_rules.offset_delete),
         # Share groups. Fetching and acknowledging need READ on the group and on each topic.
         "ShareGroupHeartbeat": ApiRow(partial(share_group_heartbeat, cluster, groups, queues), queue_rules.heartbeat),
         "ShareGroupDescribe": ApiRow(partial(share_group_describe, groups, queues), queue_rules.describe),
-        "ShareFetch": ApiRow(share, in_handler),
-        "ShareAcknowledge": ApiRow(share, in_handler),
+        "ShareFetch": ApiRow(share, authorized_by_handler),
+        "ShareAcknowledge": ApiRow(share, authorized_by_handler),
         "DescribeShareGroupOffsets": ApiRow(
             partial(describe_share_group_offsets, cluster, groups, queues), queue_rules.describe_offsets
         ),
@@ -153,13 +169,15 @@ def api_rows(
             partial(init_producer_id, transactions, producer_ids), transaction_rules.init_producer_id
         ),
         "AddPartitionsToTxn": ApiRow(
-            partial(add_partitions_to_txn, cluster, transactions), transaction_rules.add_partitions_to_txn
+            partial(add_partitions_to_txn, cluster, transactions), transaction_rules.authorize_add_partitions
         ),
         "AddOffsetsToTxn": ApiRow(
             partial(add_offsets_to_txn, cluster, groups, transactions),
-            whole(on_transactional_id(WRITE), on_group(READ)),
+            whole_request_rule(transactional_id_acl_check(WRITE), group_acl_check(READ)),
         ),
-        "EndTxn": ApiRow(partial(end_txn, transactions, producer_ids), whole(on_transactional_id(WRITE))),
+        "EndTxn": ApiRow(
+            partial(end_txn, transactions, producer_ids), whole_request_rule(transactional_id_acl_check(WRITE))
+        ),
         "WriteTxnMarkers": ApiRow(
             partial(write_txn_markers, cluster, partitions, transactions), transaction_rules.write_txn_markers
         ),
@@ -173,48 +191,62 @@ def api_rows(
             partial(describe_transactions, transactions), transaction_rules.describe_transactions
         ),
         "ListTransactions": ApiRow(
-            partial(list_transactions, cluster, transactions), transaction_rules.list_transactions
+            partial(list_transactions, cluster, transactions), transaction_rules.list_authorized_transactions
         ),
         # ACLs, quotas and users
-        "DescribeAcls": ApiRow(partial(describe_acls, cluster), whole(on_cluster(DESCRIBE))),
-        "CreateAcls": ApiRow(partial(create_acls, cluster), whole(on_cluster(ALTER), refusal=refusals.create_acls)),
-        "DeleteAcls": ApiRow(partial(delete_acls, cluster), whole(on_cluster(ALTER), refusal=refusals.delete_acls)),
-        "DescribeClientQuotas": ApiRow(partial(describe_client_quotas, cluster), whole(on_cluster(DESCRIBE_CONFIGS))),
+        "DescribeAcls": ApiRow(partial(describe_acls, cluster), whole_request_rule(cluster_acl_check(DESCRIBE))),
+        "CreateAcls": ApiRow(
+            partial(create_acls, cluster),
+            whole_request_rule(cluster_acl_check(ALTER), refusal=refusals.refuse_create_acls),
+        ),
+        "DeleteAcls": ApiRow(
+            partial(delete_acls, cluster),
+            whole_request_rule(cluster_acl_check(ALTER), refusal=refusals.refuse_delete_acls),
+        ),
+        "DescribeClientQuotas": ApiRow(
+            partial(describe_client_quotas, cluster), whole_request_rule(cluster_acl_check(DESCRIBE_CONFIGS))
+        ),
         "AlterClientQuotas": ApiRow(
-            partial(alter_client_quotas, cluster), whole(on_cluster(ALTER_CONFIGS), refusal=refusals.alter_quotas)
+            partial(alter_client_quotas, cluster),
+            whole_request_rule(cluster_acl_check(ALTER_CONFIGS), refusal=refusals.refuse_alter_quotas),
         ),
         "DescribeUserScramCredentials": ApiRow(
-            partial(describe_user_scram_credentials, cluster), whole(on_cluster(DESCRIBE))
+            partial(describe_user_scram_credentials, cluster), whole_request_rule(cluster_acl_check(DESCRIBE))
         ),
         "AlterUserScramCredentials": ApiRow(
-            partial(alter_user_scram_credentials, cluster), whole(on_cluster(ALTER), refusal=refusals.alter_users)
+            partial(alter_user_scram_credentials, cluster),
+            whole_request_rule(cluster_acl_check(ALTER), refusal=refusals.refuse_alter_users),
         ),
         # The cluster
-        "DescribeCluster": ApiRow(partial(describe_cluster, cluster), in_handler),
-        "DescribeLogDirs": ApiRow(partial(describe_log_dirs, cluster, partitions), whole(on_cluster(DESCRIBE))),
+        "DescribeCluster": ApiRow(partial(describe_cluster, cluster), authorized_by_handler),
+        "DescribeLogDirs": ApiRow(
+            partial(describe_log_dirs, cluster, partitions), whole_request_rule(cluster_acl_check(DESCRIBE))
+        ),
         "AlterReplicaLogDirs": ApiRow(
-            partial(alter_replica_log_dirs, cluster), whole(on_cluster(ALTER), refusal=refusals.alter_log_dirs)
+            partial(alter_replica_log_dirs, cluster),
+            whole_request_rule(cluster_acl_check(ALTER), refusal=refusals.refuse_alter_log_dirs),
         ),
         "ElectLeaders": ApiRow(
-            partial(elect_leaders, cluster), whole(on_cluster(ALTER), refusal=refusals.elect_leaders)
+            partial(elect_leaders, cluster),
+            whole_request_rule(cluster_acl_check(ALTER), refusal=refusals.refuse_elect_leaders),
         ),
         "ListPartitionReassignments": ApiRow(
-            partial(list_partition_reassignments, cluster), whole(on_cluster(DESCRIBE))
+            partial(list_partition_reassignments, cluster), whole_request_rule(cluster_acl_check(DESCRIBE))
         ),
         "AlterPartitionReassignments": ApiRow(
-            partial(alter_partition_reassignments, cluster), whole(on_cluster(ALTER))
+            partial(alter_partition_reassignments, cluster), whole_request_rule(cluster_acl_check(ALTER))
         ),
-        "DescribeQuorum": ApiRow(partial(describe_quorum, cluster), whole(on_cluster(DESCRIBE))),
-        "AddRaftVoter": ApiRow(partial(add_raft_voter, cluster), whole(on_cluster(ALTER))),
-        "RemoveRaftVoter": ApiRow(partial(remove_raft_voter, cluster), whole(on_cluster(ALTER))),
-        "UpdateFeatures": ApiRow(partial(update_features, cluster), whole(on_cluster(ALTER))),
-        "DescribeTiers": ApiRow(partial(describe_tiers, cluster), whole(on_cluster(DESCRIBE))),
-        "Mirrors": ApiRow(partial(administer_mirrors, cluster), in_handler),
-        "UnregisterBroker": ApiRow(partial(unregister_broker, cluster), whole(on_cluster(ALTER))),
+        "DescribeQuorum": ApiRow(partial(describe_quorum, cluster), whole_request_rule(cluster_acl_check(DESCRIBE))),
+        "AddRaftVoter": ApiRow(partial(add_raft_voter, cluster), whole_request_rule(cluster_acl_check(ALTER))),
+        "RemoveRaftVoter": ApiRow(partial(remove_raft_voter, cluster), whole_request_rule(cluster_acl_check(ALTER))),
+        "UpdateFeatures": ApiRow(partial(update_features, cluster), whole_request_rule(cluster_acl_check(ALTER))),
+        "DescribeTiers": ApiRow(partial(describe_tiers, cluster), whole_request_rule(cluster_acl_check(DESCRIBE))),
+        "Mirrors": ApiRow(partial(administer_mirrors, cluster), authorized_by_handler),
+        "UnregisterBroker": ApiRow(partial(unregister_broker, cluster), whole_request_rule(cluster_acl_check(ALTER))),
     }
 
 
-def served(cluster: ClusterView, rows: Mapping[str, ApiRow]) -> dict[int, AsyncHandler | Direct]:
+def handlers_by_api_key(cluster: ClusterView, rows: Mapping[str, ApiRow]) -> dict[int, AsyncHandler | Direct]:
     """The handlers by API key. With an authorizer each stands behind its rule, and those without a rule are left out.
 
     No rule can stand before a ``Direct`` handler. So such a handler is served only if it checks the rights itself.
@@ -222,13 +254,15 @@ def served(cluster: ClusterView, rows: Mapping[str, ApiRow]) -> dict[int, AsyncH
     keys = {api.name: api.key for api in APIS.values()}
     handlers: dict[int, AsyncHandler | Direct] = {}
     for name, (handler, rule) in rows.items():
-        if cluster.access is None or rule is in_handler:
+        if cluster.access is None or rule is authorized_by_handler:
             handlers[keys[name]] = handler
         elif rule is not None and not isinstance(handler, Direct):
-            handlers[keys[name]] = partial(_follow, rule, handler, cluster)
+            handlers[keys[name]] = partial(_authorize_and_handle, rule, handler, cluster)
     return handlers
 
 
-async def _follow(rule: Rule, handler: AsyncHandler, cluster: ClusterView, exchange: Exchange, request: Any) -> Any:
+async def _authorize_and_handle(
+    rule: Rule, handler: AsyncHandler, cluster: ClusterView, exchange: Exchange, request: Any
+) -> Any:
     handle = partial(handler, exchange, request)
     return await rule(Call(cluster, exchange.header, request, exchange.connection.rights, handle))

@@ -9,7 +9,7 @@ from ..metadata.image import MetadataRecord
 from ..runtime.cluster.cluster_view import ClusterView
 from ..runtime.system import System
 from ..settings.config import Config
-from .dispatch import api_rows, served
+from .dispatch import build_api_table, handlers_by_api_key
 from .groups.routing import Groups
 from .port.connection import Clients
 from .queues.routing import Queues
@@ -35,18 +35,18 @@ class GatewayState:
         self.transactions: Transactions = Transactions(self.cluster, data_dir / "run")
         self.partitions: Partitions = Partitions(self.cluster, self.transactions, self.clients.turn_end)
         self.queues: Queues = Queues(self.cluster, self.clients.limits)
-        self.clients.on_lost = self.queues.connection_lost
-        rows = api_rows(self.cluster, self.clients, self.partitions, self.groups, self.transactions, self.queues)
-        self.clients.handlers = served(self.cluster, rows)
+        self.clients.on_lost = self.queues.on_connection_lost
+        rows = build_api_table(self.cluster, self.clients, self.partitions, self.groups, self.transactions, self.queues)
+        self.clients.handlers = handlers_by_api_key(self.cluster, rows)
 
-    def apply(self, offset: int, next_offset: int, records: list[MetadataRecord], snapshot: bool) -> None:
+    def apply_metadata(self, offset: int, next_offset: int, records: list[MetadataRecord], snapshot: bool) -> None:
         """Apply committed metadata to the image, let the parts follow it, and wake the tasks that wait for it."""
         touched, deleted = self.cluster.apply(offset, next_offset, records, snapshot)
-        self.partitions.follow(touched, deleted)
-        self.transactions.lanes.follow(self.cluster.image)
-        if self.queues.used:
-            self.queues.stores.follow(self.cluster.image)
-        self.partitions.changed(touched)
+        self.partitions.on_metadata_changed(touched, deleted)
+        self.transactions.lanes.on_metadata_changed(self.cluster.image)
+        if self.queues.has_state_topic:
+            self.queues.stores.on_metadata_changed(self.cluster.image)
+        self.partitions.notify_changed(touched)
 
     def close(self) -> None:
         """End timers and threads, and close all files and lanes."""

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from logeion.host import same_user
+from logeion.host import peer_is_same_user
 
 from .cluster_tls import MARK, ClusterTls
 from .handover import Inbox, bind_path, unbind_path
@@ -70,7 +70,7 @@ class Acceptor:
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._sock.setblocking(False)
         self._inode = bind_path(self._sock, path, backlog=1024)
-        self._inbox = Inbox(loop, path.with_suffix(".in"), self._handed_over)
+        self._inbox = Inbox(loop, path.with_suffix(".in"), self._on_socket_handed_over)
         loop.add_reader(self._sock.fileno(), self._accept)
 
     def _accept(self) -> None:
@@ -78,23 +78,25 @@ class Acceptor:
             sock, _ = self._sock.accept()
         except (BlockingIOError, ConnectionAbortedError):
             return
-        if not same_user(sock):
+        if not peer_is_same_user(sock):
             log.warning("lane refused path=%s: the peer is another user", self._path)
             sock.close()
             return
         self._on_connection(sock, "")
 
-    def _handed_over(self, sock: socket.socket, target: str, welcome: bytes) -> None:
+    def _on_socket_handed_over(self, sock: socket.socket, target: str, welcome: bytes) -> None:
         """Take a connection from another host. The dialler waits for ``welcome``."""
         if self._tls is None or not target.startswith(MARK):
-            self._welcome(sock, target, welcome)
+            self._confirm_and_accept(sock, target, welcome)
             return
         connection = NewConnection(self._loop, sock)
-        task = self._loop.create_task(self._tls.adopt(connection))
+        task = self._loop.create_task(self._tls.accept_second_session(connection))
         self._securing.add(task)
-        task.add_done_callback(partial(self._secured, connection, target.removeprefix(MARK), welcome))
+        task.add_done_callback(partial(self._on_tls_handshake_done, connection, target.removeprefix(MARK), welcome))
 
-    def _secured(self, connection: NewConnection, target: str, welcome: bytes, task: asyncio.Task[None]) -> None:
+    def _on_tls_handshake_done(
+        self, connection: NewConnection, target: str, welcome: bytes, task: asyncio.Task[None]
+    ) -> None:
         self._securing.discard(task)
         if task.cancelled():
             connection.close()
@@ -102,9 +104,9 @@ class Acceptor:
             log.warning("lane of another host lost in its TLS handshake path=%s: %r", self._path, task.exception())
             connection.close()
         else:
-            self._welcome(connection.sock, target, welcome)
+            self._confirm_and_accept(connection.sock, target, welcome)
 
-    def _welcome(self, sock: socket.socket, target: str, welcome: bytes) -> None:
+    def _confirm_and_accept(self, sock: socket.socket, target: str, welcome: bytes) -> None:
         if not self._expects(target):
             log.info("lane of another host refused path=%s: there is no %s", self._path, target)
             sock.close()

@@ -27,9 +27,9 @@ class Alarm:
         if at is not None and at < self.at:
             if self._timer is not None:
                 self._timer.cancel()
-            self._timer, self.at = self._loop.call_at(at, self._ring), at
+            self._timer, self.at = self._loop.call_at(at, self._on_timer), at
 
-    def move(self, at: float | None) -> None:
+    def reschedule(self, at: float | None) -> None:
         """Call ``due`` at this time instead, or never. An alarm that is due stays.
 
         The loop runs timers last in a turn. So a timer that is replaced in every turn would never go off.
@@ -49,6 +49,6 @@ class Alarm:
         self.cancel()
         self._due = lambda: None
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         self._timer, self.at = None, math.inf
         self._due()

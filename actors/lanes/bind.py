@@ -9,7 +9,7 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
-from ..settings.addresses import is_any, show_address
+from ..settings.addresses import format_address, is_wildcard_host
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -43,7 +43,7 @@ def bind(
         chosen = port
         try:
             for address in addresses:
-                sock = _bind(address, chosen, shared)
+                sock = _bind_address(address, chosen, shared)
                 if sock is None:
                     continue
                 sockets.append(sock)
@@ -56,7 +56,7 @@ def bind(
             if isinstance(error, socket.gaierror):
                 setting = ADDRESS_OF.get(setting, "address")
             raise ConfigError(
-                f"cannot listen on {show_address(address, chosen)}: {error.strerror}; "
+                f"cannot listen on {format_address(address, chosen)}: {error.strerror}; "
                 f"{'end what listens there, or ' if error.errno == errno.EADDRINUSE else ''}choose another {setting}"
             ) from error
         if sockets:
@@ -70,7 +70,7 @@ def bind(
 
 def local_address(host: str, port: int) -> tuple[int, tuple[Any, ...]]:
     """The family and the address to bind for a name or an address. Of a name, IPv4 is preferred. Raises ``OSError``."""
-    host = "0.0.0.0" if is_any(host) and ":" not in host else host.removeprefix("[").removesuffix("]")
+    host = "0.0.0.0" if is_wildcard_host(host) and ":" not in host else host.removeprefix("[").removesuffix("]")
     try:
         found = socket.getaddrinfo(host.encode("ascii" if host.isascii() else "idna"), port, type=socket.SOCK_STREAM)
     except UnicodeError as error:
@@ -79,7 +79,7 @@ def local_address(host: str, port: int) -> tuple[int, tuple[Any, ...]]:
     return family, address
 
 
-def _bind(address: str, port: int, shared: bool) -> socket.socket | None:
+def _bind_address(address: str, port: int, shared: bool) -> socket.socket | None:
     family, place = local_address(address, port)
     try:
         sock = socket.socket(family, socket.SOCK_STREAM)
@@ -99,7 +99,7 @@ def _bind(address: str, port: int, shared: bool) -> socket.socket | None:
     except OSError as error:
         sock.close()
         if error.errno in MISSING:
-            log.info("not listening on %s: %s", show_address(address, port), error.strerror)
+            log.info("not listening on %s: %s", format_address(address, port), error.strerror)
             return None
         raise
     return sock

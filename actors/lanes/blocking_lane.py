@@ -7,10 +7,10 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 
-from logeion.host import short_name
+from logeion.host import short_socket_path
 
 from ..messages import AnyMessage, Hello, Message, decode
-from .frames import ANSWER, PREFIX, measure, pack
+from .frames import ANSWER, PREFIX, pack, parse_frame_size
 
 
 class BlockingLane:
@@ -20,7 +20,7 @@ class BlockingLane:
         """Raises ``OSError`` when no process listens at ``path``."""
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
-            with short_name(path) as name:
+            with short_socket_path(path) as name:
                 self._sock.connect(name)
         except OSError:
             self._sock.close()
@@ -34,7 +34,7 @@ class BlockingLane:
     def __exit__(self, *_: object) -> None:
         self._sock.close()
 
-    def ask(self, message: Message, waits: Iterator[float]) -> AnyMessage:
+    def request(self, message: Message, waits: Iterator[float]) -> AnyMessage:
         """Send a request and return the answer.
 
         ``waits`` yields how long to wait, again and again, and ends the wait by raising.
@@ -43,13 +43,13 @@ class BlockingLane:
         """
         self._sock.sendall(pack(1, message, ())[0][0])  # type: ignore[arg-type]
         while True:
-            prefix = self._receive(PREFIX.size, waits)
+            prefix = self._receive_exactly(PREFIX.size, waits)
             header, _, number = PREFIX.unpack(prefix)
-            body = self._receive(measure(memoryview(prefix)) - PREFIX.size, waits)
+            body = self._receive_exactly(parse_frame_size(memoryview(prefix)) - PREFIX.size, waits)
             if number == 1 | ANSWER:
                 return decode(body[: header - 8])
 
-    def _receive(self, size: int, waits: Iterator[float]) -> bytes:
+    def _receive_exactly(self, size: int, waits: Iterator[float]) -> bytes:
         data = b""
         while len(data) < size:
             self._sock.settimeout(next(waits))

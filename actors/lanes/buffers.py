@@ -40,7 +40,7 @@ class Pool:
         self.kept: int = 0
         self.poisons: bool = bool(os.environ.get(POISON_VARIABLE))
 
-    def take(self, size: int) -> memoryview:
+    def acquire(self, size: int) -> memoryview:
         """A writable view of at least ``size`` bytes, with arbitrary content."""
         if size < POOLED_FROM:
             return memoryview(bytearray(size))
@@ -55,7 +55,7 @@ class Pool:
         avoid_huge_pages(pages)
         return memoryview(pages)
 
-    def give(self, buffer: memoryview) -> None:
+    def release(self, buffer: memoryview) -> None:
         """Return a buffer to the pool. The buffer and all views into it must not be used afterwards."""
         size = len(buffer)
         if self.poisons:
@@ -65,17 +65,17 @@ class Pool:
         self._free.setdefault(size, []).append(buffer)
         self.kept += size
         if self._timer is None and self.loop is not None and not self.loop.is_closed():
-            self._timer = self.loop.call_later(KEEP_S, self._trim)
+            self._timer = self.loop.call_later(KEEP_S, self._free_buffers_if_idle)
 
     def poison(self, buffer: memoryview) -> None:
         """Overwrite a returned buffer, so that any later use shows."""
         buffer[:] = bytes((POISON,)) * len(buffer)
 
-    def _trim(self) -> None:
+    def _free_buffers_if_idle(self) -> None:
         self._timer = None
         if self._taken and self.loop is not None:
             self._taken = False
-            self._timer = self.loop.call_later(KEEP_S, self._trim)
+            self._timer = self.loop.call_later(KEEP_S, self._free_buffers_if_idle)
             return
         self._free.clear()
         self.kept = 0
@@ -90,7 +90,7 @@ class FrameOwner:
     __slots__ = ()
 
     @abstractmethod
-    def frame_ended(self) -> None:
+    def on_frame_released(self) -> None:
         """The frame is no longer needed. This is called once."""
 
 
@@ -129,9 +129,9 @@ class Frame:
         self._owners -= 1
         assert self._owners >= 0, "a frame is released more often than it was retained"
         if self._owners == 0:
-            self._end()
+            self._free()
 
-    def keep(self) -> tuple[memoryview, Callable[[], None]]:
+    def retain_view(self) -> tuple[memoryview, Callable[[], None]]:
         """Retain the frame. Returns the lasting view and the function that releases the frame."""
         self.retain()
         return self.view, self.release
@@ -139,20 +139,20 @@ class Frame:
     def drop_bytes(self) -> None:
         """Free the bytes, of which no view is in use. The owner counts the frame until the last ``release``."""
         self.data = b""
-        self._give_buffer()
+        self._return_buffer_to_pool()
 
-    def handed_over(self) -> None:
+    def free_unless_retained(self) -> None:
         """The callback is over: a frame that was not retained goes back to the pool."""
         if self._owners == 0:
-            self._end()
+            self._free()
 
-    def _give_buffer(self) -> None:
+    def _return_buffer_to_pool(self) -> None:
         if self._buffer is not None:
             buffer, self._buffer = self._buffer, None
-            pool.give(buffer)
+            pool.release(buffer)
 
-    def _end(self) -> None:
-        self._give_buffer()
+    def _free(self) -> None:
+        self._return_buffer_to_pool()
         if self.owner is not None:
             owner, self.owner = self.owner, None
-            owner.frame_ended()
+            owner.on_frame_released()

@@ -34,9 +34,9 @@ class NextBundle:
         self.size: int = 0
         self._last: object = None
 
-    def add(self, lane: int, number: int, message: Any, payload: bytes | Sequence[Buffer]) -> bool:
+    def try_add(self, lane: int, number: int, message: Any, payload: bytes | Sequence[Buffer]) -> bool:
         """Take the message and a copy of its payload. False if either is large, or the payload is in a file."""
-        data = payload if isinstance(payload, bytes) else _copied(payload)
+        data = payload if isinstance(payload, bytes) else _copy_small_payload(payload)
         if data is None or len(data) > PART_MAX:
             return False
         if data:
@@ -49,7 +49,7 @@ class NextBundle:
         self._last = message
         return True
 
-    def take(self) -> list[Buffer]:
+    def pop_frame(self) -> list[Buffer]:
         """The frame with all parts. The next bundle begins."""
         body = encode(Bundle(parts=self.parts))
         frame = b"".join([PREFIX.pack(8 + len(body), self.size, 0), body, *self.payloads])
@@ -57,7 +57,7 @@ class NextBundle:
         return [frame]
 
 
-def _copied(payload: Sequence[Buffer]) -> bytes | None:
+def _copy_small_payload(payload: Sequence[Buffer]) -> bytes | None:
     if not payload:
         return b""
     piece = payload[0]
@@ -66,7 +66,7 @@ def _copied(payload: Sequence[Buffer]) -> bytes | None:
     return piece if isinstance(piece, bytes) else bytes(piece)
 
 
-def is_whole(bundle: Bundle, payload_size: int) -> bool:
+def is_valid_bundle(bundle: Bundle, payload_size: int) -> bool:
     """Whether the parts divide a payload of this size among them, and the first has a message."""
     if bundle.parts and bundle.parts[0][1] is None:
         return False

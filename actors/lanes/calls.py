@@ -13,7 +13,7 @@ from logeion.wire.buffers import Buffer
 from ..messages import AnyMessage, Message, Refused
 from .alarm import Alarm
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
-from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, pack, size_of, too_large
+from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, pack, refusal_if_too_large, size_of
 from .multiplexer import Carried, Multiplexer
 
 Result = TypeVar("Result")
@@ -52,7 +52,7 @@ class Call:
         self.in_flight: bool = False
 
     @abstractmethod
-    def replied(self, reply: AnyMessage | LaneError) -> None:
+    def on_response(self, reply: AnyMessage | LaneError) -> None:
         """Take the answer or the error. This is called exactly once."""
 
 
@@ -63,7 +63,7 @@ class _Callback(Call):
         super().__init__(deadline)
         self._on_reply = on_reply
 
-    def replied(self, reply: AnyMessage | LaneError) -> None:
+    def on_response(self, reply: AnyMessage | LaneError) -> None:
         self._on_reply(reply)
 
 
@@ -82,9 +82,9 @@ class Calls:
         self._queue: deque[tuple[int, list[Buffer], OnSent | None]] | None = None
         self._flight = self._requests = 0
         self._number = 0
-        self._alarm = Alarm(lane.loop, self._overdue)
+        self._alarm = Alarm(lane.loop, self._expire_overdue_calls)
 
-    def ask(
+    def send_or_queue(
         self, message: Message, payload: Sequence[Buffer], on_reply: OnReply, timeout_s: float, on_sent: OnSent | None
     ) -> int:
         """Send a request, or let it wait for room. Returns its number, or 0 if it is refused here."""
@@ -97,19 +97,19 @@ class Calls:
         now = lane.loop.time()
         call = _Callback(now + timeout_s, on_reply)
         call.size = size_of(payload)
-        if number := self.bundle(call, message, payload, now):
+        if number := self.try_send_in_bundle(call, message, payload, now):
             if on_sent is not None:
                 on_sent()
             return number
-        number = self._next_number(call, now)
+        number = self._next_request_number(call, now)
         buffers, call.size = pack(self._at << LANE_SHIFT | number, message, payload)
-        if call.size > HEADER_MAX and (refusal := too_large(buffers)):
+        if call.size > HEADER_MAX and (refusal := refusal_if_too_large(buffers)):
             if on_sent is not None:
                 on_sent()
             lane.loop.call_soon(on_reply, RefusedError(refusal.code, refusal.reason))
             return 0
         calls[number] = call
-        if not queue and self._fits(call.size):
+        if not queue and self._fits_in_flight_limits(call.size):
             self._send(call, buffers, on_sent)
             return number
         if queue is None:
@@ -117,18 +117,18 @@ class Calls:
         queue.append((number, buffers, on_sent))
         return number
 
-    def bundle(self, call: Call, message: Message, payload: bytes | Sequence[Buffer], now: float) -> int:
+    def try_send_in_bundle(self, call: Call, message: Message, payload: bytes | Sequence[Buffer], now: float) -> int:
         """Send a request as a part of the next bundle. Returns its number, or 0 if that is not possible now."""
-        if self._queue or not self._fits(call.size):
+        if self._queue or not self._fits_in_flight_limits(call.size):
             return 0
-        number = self._next_number(call, now)
-        if not self._multiplexer.bundle(self._at, number, message, payload):
+        number = self._next_request_number(call, now)
+        if not self._multiplexer.try_add_to_bundle(self._at, number, message, payload):
             return 0
         self._calls[number] = call
-        self._count(call)
+        self._mark_in_flight(call)
         return number
 
-    def _next_number(self, call: Call, now: float) -> int:
+    def _next_request_number(self, call: Call, now: float) -> int:
         if call.deadline < self._alarm.at:
             self._alarm.set(min(call.deadline, now + FIRST_LOOK_S))
         number = self._number % OWN_REQUEST_MAX + 1
@@ -138,21 +138,21 @@ class Calls:
         return number
 
     @property
-    def unanswered(self) -> int:
+    def pending_request_count(self) -> int:
         """How many requests are in flight or wait for room."""
         return len(self._calls)
 
-    def answered(self, number: int, message: AnyMessage) -> None:
+    def on_response(self, number: int, message: AnyMessage) -> None:
         """Pass the peer's answer to the caller. A late answer is dropped."""
-        call = self._pop(number)
+        call = self._pop_and_send_queued(number)
         if call is None:
             return
         if type(message) is Refused:
-            call.replied(RefusedError(message.code, message.reason, message.leader_epoch, message.records))
+            call.on_response(RefusedError(message.code, message.reason, message.leader_epoch, message.records))
         else:
-            call.replied(message)
+            call.on_response(message)
 
-    def fail(self, reason: str) -> None:
+    def fail_all(self, reason: str) -> None:
         """The lane is closed: no request will be answered."""
         self._alarm.close()
         calls, self._calls = self._calls, {}
@@ -161,24 +161,24 @@ class Calls:
             if on_sent is not None:
                 on_sent()
         for call in calls.values():
-            call.replied(LaneClosed(reason))
+            call.on_response(LaneClosed(reason))
 
-    def _fits(self, size: int) -> bool:
+    def _fits_in_flight_limits(self, size: int) -> bool:
         if self._requests >= (self._lane.requests_max or REQUESTS_MAX):
             return False
         return self._flight == 0 or self._flight + size <= BYTES_MAX
 
-    def _count(self, call: Call) -> None:
+    def _mark_in_flight(self, call: Call) -> None:
         """This request is in flight from now on."""
         call.in_flight = True
         self._flight += call.size
         self._requests += 1
 
     def _send(self, call: Call, buffers: list[Buffer], on_sent: OnSent | None) -> None:
-        self._count(call)
+        self._mark_in_flight(call)
         self._multiplexer.send(self._at, buffers, call.size, on_sent)
 
-    def _pop(self, number: int) -> Call | None:
+    def _pop_and_send_queued(self, number: int) -> Call | None:
         call = self._calls.pop(number, None)
         if call is None:
             return None
@@ -192,25 +192,25 @@ class Calls:
                 self._queue.popleft()
                 if on_sent is not None:
                     on_sent()
-            elif self._fits(next_call.size):
+            elif self._fits_in_flight_limits(next_call.size):
                 self._queue.popleft()
                 self._send(next_call, buffers, on_sent)
             else:
                 break
         return call
 
-    def _overdue(self) -> None:
+    def _expire_overdue_calls(self) -> None:
         now = self._lane.loop.time()
         for _, number in sorted(
             (call.deadline, number) for number, call in self._calls.items() if call.deadline <= now
         ):
-            if (call := self._pop(number)) is not None:
-                call.replied(LaneTimeout("no answer in time"))
+            if (call := self._pop_and_send_queued(number)) is not None:
+                call.on_response(LaneTimeout("no answer in time"))
         if self._calls:
             earliest = min(call.deadline for call in self._calls.values())
             self._alarm.set(max(earliest, now + (len(self._calls) - 1) * LOOK_EACH_S))
 
 
-def setter(future: asyncio.Future[Result]) -> Callable[[Result], None]:
+def future_result_setter(future: asyncio.Future[Result]) -> Callable[[Result], None]:
     """A callback that gives the future its result, unless the waiting task was cancelled."""
     return lambda result: None if future.done() else future.set_result(result)

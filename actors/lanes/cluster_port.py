@@ -21,11 +21,11 @@ from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from logeion.host import notice_lost_peer
+from logeion.host import enable_dead_peer_detection
 from logeion.wire.errors import ConfigError
 
 from ..messages import LEADER_SOCKETS
-from ..settings.addresses import show_address
+from ..settings.addresses import format_address
 from ..settings.config import Config
 from . import handshake
 from .acceptor import accept_tcp
@@ -33,9 +33,9 @@ from .cluster_tls import MARK, ClusterTls
 from .handover import connect_inbox, send_socket
 from .handshake import HandshakeError
 from .lane import LaneError, LaneTimeout
-from .lookups import addresses_of
+from .lookups import resolve_host
 from .new_connection import NewConnection
-from .tls import cause_of
+from .tls import format_tls_error
 from .watched import read_file
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -159,31 +159,31 @@ class HostPort:
         arrival = _Arrival(self, sock, host, port)
         self._strangers[arrival] = None
         self._of_address.setdefault(host, {})[arrival] = None
-        arrival.begin()
+        arrival.start_handshake()
 
-    def proved(self, arrival: _Arrival) -> bool:
+    def admit_authenticated(self, arrival: _Arrival) -> bool:
         """Note that this connection has proved itself. False if too many connections wait for their actors already."""
-        self.forget(arrival)
+        self.forget_connection(arrival)
         if len(self._passing) >= PASSING_MAX:
             return False
         self._passing.add(arrival)
         return True
 
-    def hold(self, arrival: _Arrival) -> bool:
-        """Keep this connection until its actor listens; ``find`` tries again. False if the wait has been too long."""
+    def hold_until_actor_listens(self, arrival: _Arrival) -> bool:
+        """Keep this connection until its actor listens; ``route_to_actor`` tries again. False if the wait has been too long."""
         now = self.loop.time()
         if now >= self._waiting.setdefault(arrival, now + HOLD_S):
             return False
         if self._looking is None:
             self._looked_ns = 0
-            self._looking = self.loop.call_later(LOOK_S, self._look)
+            self._looking = self.loop.call_later(LOOK_S, self._retry_held_connections)
         return True
 
-    def found(self, arrival: _Arrival) -> None:
+    def stop_holding(self, arrival: _Arrival) -> None:
         """Stop holding this connection: its actor listens."""
         self._waiting.pop(arrival, None)
 
-    def _look(self) -> None:
+    def _retry_held_connections(self) -> None:
         self._looking = None
         now = self.loop.time()
         changed_ns = self.run_dir.stat().st_mtime_ns
@@ -191,11 +191,11 @@ class HostPort:
         self._looked_ns = changed_ns
         for arrival, until in list(self._waiting.items()):
             if new or now >= until:
-                arrival.find()
+                arrival.route_to_actor()
         if self._waiting and self._looking is None:
-            self._looking = self.loop.call_later(LOOK_S, self._look)
+            self._looking = self.loop.call_later(LOOK_S, self._retry_held_connections)
 
-    def forget(self, arrival: _Arrival) -> None:
+    def forget_connection(self, arrival: _Arrival) -> None:
         """Forget a connection that was closed or handed over."""
         self._passing.discard(arrival)
         self._waiting.pop(arrival, None)
@@ -206,7 +206,7 @@ class HostPort:
             if not mates:
                 del self._of_address[arrival.host]
 
-    def complain(self, arrival: _Arrival, cause: str, level: int) -> None:
+    def log_dropped_connection(self, arrival: _Arrival, cause: str, level: int) -> None:
         """Log why a connection was dropped, at most once in ``COMPLAIN_S``."""
         now = self.loop.time()
         if now - self._complained < COMPLAIN_S:
@@ -214,7 +214,7 @@ class HostPort:
             return
         more = f" ({self._unsaid} more like this since the last line)" if self._unsaid else ""
         self._complained, self._unsaid = now, 0
-        peer = show_address(arrival.host, arrival.port)
+        peer = format_address(arrival.host, arrival.port)
         log.log(level, "cluster port dropped a connection peer=%s: %s%s", peer, cause, more)
 
 
@@ -237,37 +237,37 @@ class _Arrival:
         # The TLS handshake while it runs; the socket is then the task's.
         self._securing: asyncio.Task[bool] | None = None
         self._accepted_at: float = port.loop.time()
-        self._timer = port.loop.call_later(HANDSHAKE_S, self._late)
+        self._timer = port.loop.call_later(HANDSHAKE_S, self._on_handshake_timeout)
 
-    def begin(self) -> None:
+    def start_handshake(self) -> None:
         owner = self._owner
         if owner.tls is None:
-            self._greet()
+            self._send_challenge()
             return
         connection = NewConnection(owner.loop, self._sock)
-        self._securing = owner.loop.create_task(owner.tls.meet(connection, owner.thread))
-        self._securing.add_done_callback(partial(self._secured, connection))
+        self._securing = owner.loop.create_task(owner.tls.accept_first_session(connection, owner.thread))
+        self._securing.add_done_callback(partial(self._on_tls_handshake_done, connection))
 
-    def _secured(self, connection: NewConnection, task: asyncio.Task[bool]) -> None:
+    def _on_tls_handshake_done(self, connection: NewConnection, task: asyncio.Task[bool]) -> None:
         error = None if task.cancelled() else task.exception()
         if isinstance(error, EOFError):
-            self._peer_left("the peer began no TLS handshake: has it a cluster.cert_file?", logging.WARNING)
+            self._on_peer_disconnected("the peer began no TLS handshake: has it a cluster.cert_file?", logging.WARNING)
         elif error is not None:
-            self.drop(f"TLS failed: {cause_of(error) if isinstance(error, OSError) else error}")
+            self.drop(f"TLS failed: {format_tls_error(error) if isinstance(error, OSError) else error}")
         if self._closed or task.cancelled():
             connection.close()
             return
         self._sock, self._securing = connection.sock, None
         if task.result() and self._owner.tls is not None:
             self._secret = self._owner.tls.key
-        self._greet()
+        self._send_challenge()
 
-    def _greet(self) -> None:
+    def _send_challenge(self) -> None:
         try:
             self._sock.setblocking(False)
-            tune(self._sock)
+            set_socket_options(self._sock)
             # The greeting always fits into the buffer of a fresh connection.
-            self._sock.send(handshake.greeting(self._nonce))
+            self._sock.send(handshake.build_challenge(self._nonce))
         except OSError as error:
             self.drop(error.strerror or str(error), logging.INFO)
             return
@@ -279,49 +279,49 @@ class _Arrival:
         except (BlockingIOError, InterruptedError, ssl.SSLWantReadError):
             return
         except OSError as error:
-            self._peer_left(error.strerror or str(error))
+            self._on_peer_disconnected(error.strerror or str(error))
             return
         if not data:
-            self._peer_left("the peer left during the handshake" if self._data else "the peer sent nothing")
+            self._on_peer_disconnected("the peer left during the handshake" if self._data else "the peer sent nothing")
             return
         self._data += data
         if len(self._data) < self._need:
             return
         try:
             if self._need == handshake.CLAIM_HEAD:
-                self._need = handshake.claim_size(self._data)
+                self._need = handshake.client_proof_size(self._data)
                 # Under TLS the rest may have left the socket already.
                 self._on_readable()
                 return
-            self._theirs, self._target = handshake.read_claim(self._secret, self._nonce, self._data)
+            self._theirs, self._target = handshake.verify_client_proof(self._secret, self._nonce, self._data)
         except HandshakeError as error:
             self.drop(str(error))
             return
         self._owner.loop.remove_reader(self._sock.fileno())
-        if self._owner.proved(self):
-            self.find()
+        if self._owner.admit_authenticated(self):
+            self.route_to_actor()
         else:
             self._refuse(handshake.BUSY, "too many connections wait for their actors")
 
-    def find(self) -> None:
+    def route_to_actor(self) -> None:
         """Hand the connection to its actor, now or as soon as the actor listens."""
         name = self._target.decode()
         if name.startswith(handshake.PROBE):
-            self._tell(name.removeprefix(handshake.PROBE))
+            self._answer_liveness_probe(name.removeprefix(handshake.PROBE))
             return
         try:
             self._inbox = connect_inbox(self._owner.run_dir / f"{name}.in")
         except OSError as error:
             absent = error.errno in (errno.ENOENT, errno.ECONNREFUSED)
-            if absent and self._target.startswith(HELD) and self._owner.hold(self):
+            if absent and self._target.startswith(HELD) and self._owner.hold_until_actor_listens(self):
                 return
             cause = error.strerror if error.errno not in (errno.ENOENT, errno.ECONNREFUSED) else "it does not run"
             self._refuse(handshake.NOT_THERE, f"no {name} here: {cause}")
             return
-        self._owner.found(self)
-        self._pass_on()
+        self._owner.stop_holding(self)
+        self._send_socket_to_actor()
 
-    def _tell(self, name: str) -> None:
+    def _answer_liveness_probe(self, name: str) -> None:
         """Answer a probe: say whether the actor's process has ended.
 
         A socket that refuses connections proves that its process is gone. A missing socket proves nothing.
@@ -335,18 +335,18 @@ class _Arrival:
         else:
             self._refuse(handshake.RUNS, f"{name} runs", logging.DEBUG)
 
-    def _pass_on(self) -> None:
+    def _send_socket_to_actor(self) -> None:
         """Send the connection to the actor's inbox, and try again while the inbox is full."""
         assert self._inbox is not None
         loop = self._owner.loop
-        welcome = handshake.answer(self._secret, self._nonce, self._theirs, self._target)
+        welcome = handshake.build_server_reply(self._secret, self._nonce, self._theirs, self._target)
         mark = MARK if isinstance(self._sock, ssl.SSLSocket) else ""
         try:
             send_socket(self._inbox, self._sock, mark + self._target.decode(), welcome)
             if mark:
                 self._sock.send(welcome)
         except (BlockingIOError, InterruptedError):
-            loop.add_writer(self._inbox.fileno(), self._pass_on)
+            loop.add_writer(self._inbox.fileno(), self._send_socket_to_actor)
         except OSError as error:
             self._refuse(handshake.NOT_THERE, f"no {self._target.decode()} here: {error.strerror}")
         else:
@@ -354,11 +354,13 @@ class _Arrival:
 
     def _refuse(self, status: int, reason: str, level: int = logging.INFO) -> None:
         with contextlib.suppress(OSError):
-            self._sock.send(handshake.answer(self._secret, self._nonce, self._theirs, self._target, status, reason))
-        log.log(level, "lane refused peer=%s: %s", show_address(self.host, self.port), reason)
+            self._sock.send(
+                handshake.build_server_reply(self._secret, self._nonce, self._theirs, self._target, status, reason)
+            )
+        log.log(level, "lane refused peer=%s: %s", format_address(self.host, self.port), reason)
         self._close()
 
-    def _late(self) -> None:
+    def _on_handshake_timeout(self) -> None:
         if self._inbox is not None:
             self._refuse(handshake.BUSY, f"{self._target.decode()} did not take the connection")
         elif self._securing is not None:
@@ -366,7 +368,7 @@ class _Arrival:
         else:
             self.drop(f"the peer sent no proof within {HANDSHAKE_S:.0f} s")
 
-    def _peer_left(self, cause: str, level: int = logging.INFO) -> None:
+    def _on_peer_disconnected(self, cause: str, level: int = logging.INFO) -> None:
         """A check of the port is not logged: each node without a quorum makes one every few seconds."""
         has_sent = bool(self._data) or isinstance(self._sock, ssl.SSLSocket)
         is_check = not has_sent and self._owner.loop.time() < self._accepted_at + PORT_CHECK_S
@@ -375,7 +377,7 @@ class _Arrival:
     def drop(self, cause: str, level: int = logging.WARNING) -> None:
         """Close the connection without an answer; ``cause`` is for our log."""
         if cause:
-            self._owner.complain(self, cause, level)
+            self._owner.log_dropped_connection(self, cause, level)
         self._close()
 
     def _close(self) -> None:
@@ -383,7 +385,7 @@ class _Arrival:
             return
         self._closed = True
         self._timer.cancel()
-        self._owner.forget(self)
+        self._owner.forget_connection(self)
         if self._securing is not None:
             self._securing.cancel()
             return
@@ -405,34 +407,34 @@ async def connect_host(
     Raises ``OSError`` when no process listens there, ``LaneError`` when the other side does not belong to this cluster,
     has no such actor, or does not finish within ``HANDSHAKE_S``.
     """
-    async with _in_time(target, host, port):
-        connection = await _open(loop, host, port, tls)
+    async with _handshake_timeout(target, host, port):
+        connection = await _open_connection(loop, host, port, tls)
         try:
-            answer, status, reason = await _prove(connection, target, secret, tls)
+            answer, status, reason = await _run_client_handshake(connection, target, secret, tls)
             if status != handshake.OK:
                 raise HandshakeError(reason)
             if tls is not None and isinstance(connection.sock, ssl.SSLSocket):
-                await tls.dial_again(connection, host, answer)
+                await tls.dial_second_session(connection, host, answer)
         except BaseException:
             connection.close()
             raise
     return connection.sock
 
 
-async def has_ended(
+async def has_actor_ended(
     loop: asyncio.AbstractEventLoop, host: str, port: int, actor: str, *, secret: bytes, tls: ClusterTls | None = None
 ) -> bool:
     """Whether the process of this actor (its lane socket's name) has ended, as its own host sees it; no lane is opened.
 
     False: the process runs, or that host cannot tell. Raises as ``connect_host`` does.
     """
-    async with _in_time(actor, host, port):
-        with contextlib.closing(await _open(loop, host, port, tls)) as connection:
-            _, status, _ = await _prove(connection, handshake.PROBE + actor, secret, tls)
+    async with _handshake_timeout(actor, host, port):
+        with contextlib.closing(await _open_connection(loop, host, port, tls)) as connection:
+            _, status, _ = await _run_client_handshake(connection, handshake.PROBE + actor, secret, tls)
     return status == handshake.ENDED
 
 
-async def reaches_host(loop: asyncio.AbstractEventLoop, host: str, port: int) -> bool:
+async def is_host_reachable(loop: asyncio.AbstractEventLoop, host: str, port: int) -> bool:
     """Whether that host's kernel accepts or refuses a connection. Also True if this process lacks the means to ask."""
     try:
         async with asyncio.timeout(HANDSHAKE_S):
@@ -443,9 +445,9 @@ async def reaches_host(loop: asyncio.AbstractEventLoop, host: str, port: int) ->
 
 
 @contextlib.asynccontextmanager
-async def _in_time(target: str, host: str, port: int) -> AsyncIterator[None]:
+async def _handshake_timeout(target: str, host: str, port: int) -> AsyncIterator[None]:
     """Limit a handshake to ``HANDSHAKE_S``, and turn its failures into ``LaneError``."""
-    where = f"{target} at {show_address(host, port)}"
+    where = f"{target} at {format_address(host, port)}"
     try:
         async with asyncio.timeout(HANDSHAKE_S):
             yield
@@ -454,41 +456,43 @@ async def _in_time(target: str, host: str, port: int) -> AsyncIterator[None]:
     except HandshakeError as error:
         raise LaneError(f"{where}: {error}") from error
     except ssl.SSLError as error:
-        raise LaneError(f"{where}: TLS failed: {cause_of(error)}") from error
+        raise LaneError(f"{where}: TLS failed: {format_tls_error(error)}") from error
 
 
-async def _open(loop: asyncio.AbstractEventLoop, host: str, port: int, tls: ClusterTls | None) -> NewConnection:
+async def _open_connection(
+    loop: asyncio.AbstractEventLoop, host: str, port: int, tls: ClusterTls | None
+) -> NewConnection:
     """A connection to the port, with TLS if this node has it. If TLS is optional and fails, one without it."""
     connection = NewConnection(loop, await _connect(loop, host, port))
     if tls is not None:
         try:
-            await tls.dial(connection, host)
+            await tls.dial_first_session(connection, host)
         except BaseException as error:
             connection.close()
             if tls.optional and isinstance(error, OSError) and not isinstance(error, ssl.SSLCertVerificationError):
-                return await _open(loop, host, port, None)
+                return await _open_connection(loop, host, port, None)
             raise
     return connection
 
 
-async def _prove(
+async def _run_client_handshake(
     connection: NewConnection, target: str, secret: bytes, tls: ClusterTls | None
 ) -> tuple[bytes, int, str]:
     """Do the dialler's side of the handshake. Returns the port's answer, with its status and its reason."""
     if tls is not None and isinstance(connection.sock, ssl.SSLSocket):
         secret = tls.key
-    theirs = handshake.read_greeting(
-        await _read(connection, handshake.GREETING_SIZE, "the peer closed before its greeting")
+    theirs = handshake.parse_challenge(
+        await _read_handshake_bytes(connection, handshake.GREETING_SIZE, "the peer closed before its greeting")
     )
     nonce = os.urandom(handshake.NONCE_SIZE)
-    await connection.write(handshake.claim(secret, theirs, nonce, target))
-    head = await _read(connection, handshake.ANSWER_HEAD, NOT_ACCEPTED)
-    rest = handshake.answer_size(head) - len(head)
-    answer = head + await _read(connection, rest, "the peer closed in the middle of its answer")
-    return answer, *handshake.read_answer(secret, theirs, nonce, target, answer)
+    await connection.write(handshake.build_client_proof(secret, theirs, nonce, target))
+    head = await _read_handshake_bytes(connection, handshake.ANSWER_HEAD, NOT_ACCEPTED)
+    rest = handshake.server_reply_size(head) - len(head)
+    answer = head + await _read_handshake_bytes(connection, rest, "the peer closed in the middle of its answer")
+    return answer, *handshake.verify_server_reply(secret, theirs, nonce, target, answer)
 
 
-async def _read(connection: NewConnection, size: int, otherwise: str) -> bytes:
+async def _read_handshake_bytes(connection: NewConnection, size: int, otherwise: str) -> bytes:
     try:
         return await connection.read(size)
     except ConnectionResetError:
@@ -498,11 +502,11 @@ async def _read(connection: NewConnection, size: int, otherwise: str) -> bytes:
 async def _connect(loop: asyncio.AbstractEventLoop, host: str, port: int) -> socket.socket:
     """A connection to the first address of the host that accepts one."""
     last: OSError = OSError(errno.EADDRNOTAVAIL, f"{host} has no address")
-    for family, address in await addresses_of(loop, host, port):
+    for family, address in await resolve_host(loop, host, port):
         sock = socket.socket(family, socket.SOCK_STREAM)
         try:
             sock.setblocking(False)
-            tune(sock)
+            set_socket_options(sock)
             async with asyncio.timeout(CONNECT_S):
                 await loop.sock_connect(sock, address)
             return sock
@@ -515,8 +519,8 @@ async def _connect(loop: asyncio.AbstractEventLoop, host: str, port: int) -> soc
     raise last
 
 
-def tune(sock: socket.socket) -> None:
+def set_socket_options(sock: socket.socket) -> None:
     """Set up the socket so that small frames leave at once and a lost peer is noticed."""
-    notice_lost_peer(
+    enable_dead_peer_detection(
         sock, unanswered_ms=USER_TIMEOUT_MS, idle_s=KEEP_IDLE_S, interval_s=KEEP_INTERVAL_S, probes=KEEP_PROBES
     )

@@ -13,7 +13,7 @@ import hmac
 from concurrent.futures import Executor
 
 from ..settings.config import Config
-from .handshake import HandshakeError, key_of
+from .handshake import HandshakeError, derive_generation_key
 from .new_connection import NewConnection
 from .tls import cluster_context
 
@@ -32,14 +32,14 @@ class ClusterTls:
     def __init__(self, config: Config) -> None:
         self._config = config
         self.optional: bool = config.cluster.tls_optional
-        self.key: bytes = key_of(NO_SECRET, config.cluster.generation)
+        self.key: bytes = derive_generation_key(NO_SECRET, config.cluster.generation)
 
     @classmethod
-    def of(cls, config: Config) -> ClusterTls | None:
+    def from_config(cls, config: Config) -> ClusterTls | None:
         """None for a node without a certificate of the cluster."""
         return cls(config) if config.cluster.cert_file else None
 
-    async def meet(self, connection: NewConnection, thread: Executor) -> bool:
+    async def accept_first_session(self, connection: NewConnection, thread: Executor) -> bool:
         """Node: the first session. False for a dialler that may use the secret instead.
 
         Raises ``EOFError`` if the dialler leaves before its first byte.
@@ -55,18 +55,18 @@ class ClusterTls:
         await connection.begin_tls(cluster_context(self._config, dials=False), thread=thread)
         return True
 
-    async def adopt(self, connection: NewConnection) -> None:
+    async def accept_second_session(self, connection: NewConnection) -> None:
         """The actor's process: the second session."""
         async with asyncio.timeout(SECOND_S):
             await connection.begin_tls(cluster_context(self._config, dials=False))
 
-    async def dial(self, connection: NewConnection, host: str) -> None:
+    async def dial_first_session(self, connection: NewConnection, host: str) -> None:
         """The dialler: the first session."""
         await connection.begin_tls(cluster_context(self._config, dials=True), host=host)
 
-    async def dial_again(self, connection: NewConnection, host: str, answer: bytes) -> None:
+    async def dial_second_session(self, connection: NewConnection, host: str, answer: bytes) -> None:
         """The dialler: the second session, after this answer of Node. Also raises ``HandshakeError``."""
-        connection.forget_tls()
-        await self.dial(connection, host)
+        connection.drop_tls_layer()
+        await self.dial_first_session(connection, host)
         if not hmac.compare_digest(await connection.read(len(answer)), answer):
             raise HandshakeError("the second TLS session belongs to another connection")

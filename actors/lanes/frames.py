@@ -38,7 +38,7 @@ HEADER_MAX: Final = 16 * 1024 * 1024
 PAYLOAD_MAX: Final = 128 * 1024 * 1024
 
 
-def measure(data: bytes | memoryview) -> int:
+def parse_frame_size(data: bytes | memoryview) -> int:
     """The whole size of the frame that begins with these 8 bytes; raises ``FrameError``."""
     header, payload = _read_lengths(data)
     if not 8 <= header <= HEADER_MAX or payload > PAYLOAD_MAX:
@@ -46,13 +46,13 @@ def measure(data: bytes | memoryview) -> int:
     return 8 + header + payload
 
 
-def on_wire(lane: int, number: int) -> int:
+def encode_frame_number(lane: int, number: int) -> int:
     """The number of a frame of this lane. ``number`` is a request's, negative for its answer."""
     return lane << LANE_SHIFT | (number if number >= 0 else -number | ANSWER)
 
 
-def signed(number: int) -> int:
-    """The number of a frame without its lane, as ``on_wire`` takes it."""
+def decode_request_number(number: int) -> int:
+    """The number of a frame without its lane, as ``encode_frame_number`` takes it."""
     return number if number < ANSWER else ANSWER - number
 
 
@@ -72,7 +72,7 @@ def pack(number: int, message: Message, payload: Sequence[Buffer]) -> tuple[list
     return [head, *payload], len(head) + size
 
 
-def too_large(buffers: Sequence[Buffer]) -> Refused | None:
+def refusal_if_too_large(buffers: Sequence[Buffer]) -> Refused | None:
     """The refusal for a packed message that no peer takes. Sent, it would close all lanes of its connection."""
     size = len(buffers[0]) - _LENGTHS.size
     if size <= HEADER_MAX:

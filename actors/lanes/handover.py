@@ -15,7 +15,7 @@ import socket
 from collections.abc import Callable
 from pathlib import Path
 
-from logeion.host import expect_descriptors, receive_descriptors, send_descriptor, short_name
+from logeion.host import enable_descriptor_passing, receive_descriptors, send_descriptor, short_socket_path
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -31,7 +31,7 @@ def bind_path(sock: socket.socket, path: Path, *, backlog: int = 0) -> int:
     """
     fresh = path.with_name(f"{path.name}.new")
     fresh.unlink(missing_ok=True)
-    with short_name(fresh) as name:
+    with short_socket_path(fresh) as name:
         sock.bind(name)
     if backlog:
         sock.listen(backlog)
@@ -58,11 +58,11 @@ class Inbox:
         self._on_socket = on_socket
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._sock.setblocking(False)
-        expect_descriptors(self._sock)
+        enable_descriptor_passing(self._sock)
         self._inode = bind_path(self._sock, path)
-        loop.add_reader(self._sock.fileno(), self._receive)
+        loop.add_reader(self._sock.fileno(), self._receive_socket)
 
-    def _receive(self) -> None:
+    def _receive_socket(self) -> None:
         try:
             data, descriptors, valid = receive_descriptors(self._sock, WELCOME_MAX, _FDS_MAX)
         except (BlockingIOError, InterruptedError):
@@ -97,7 +97,7 @@ def connect_inbox(path: Path) -> socket.socket:
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     sock.setblocking(False)
     try:
-        with short_name(path) as name:
+        with short_socket_path(path) as name:
             sock.connect(name)
     except OSError:
         sock.close()

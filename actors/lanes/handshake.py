@@ -40,17 +40,17 @@ class HandshakeError(LogeionError):
     """The other side does not belong to this cluster, or breaks the protocol; the message says why."""
 
 
-def key_of(secret: bytes, generation: int) -> bytes:
+def derive_generation_key(secret: bytes, generation: int) -> bytes:
     """What stands for the secret in this generation of the cluster."""
     return hmac.digest(secret, b"logeion generation %d" % generation, "sha256") if generation else secret
 
 
-def greeting(nonce: bytes) -> bytes:
+def build_challenge(nonce: bytes) -> bytes:
     """The port's first message."""
     return MAGIC + bytes([VERSION]) + nonce
 
 
-def read_greeting(data: bytes) -> bytes:
+def parse_challenge(data: bytes) -> bytes:
     """The port's nonce; raises ``HandshakeError`` if this is no cluster port of a version we know."""
     if data[: len(MAGIC)] != MAGIC:
         raise HandshakeError("no cluster port of a Logeion node answers there")
@@ -59,13 +59,13 @@ def read_greeting(data: bytes) -> bytes:
     return data[len(MAGIC) + 1 :]
 
 
-def claim(secret: bytes, theirs: bytes, nonce: bytes, target: str) -> bytes:
+def build_client_proof(secret: bytes, theirs: bytes, nonce: bytes, target: str) -> bytes:
     """The dialler's answer to the greeting; raises ``HandshakeError`` for a target that is no actor's name."""
-    name = _checked(target.encode())
-    return nonce + _mac(secret, b"dialler", theirs, nonce, name) + bytes([len(name)]) + name
+    name = _validate_target_name(target.encode())
+    return nonce + _compute_hmac(secret, b"dialler", theirs, nonce, name) + bytes([len(name)]) + name
 
 
-def claim_size(head: bytes) -> int:
+def client_proof_size(head: bytes) -> int:
     """The size of the whole claim that begins with these ``CLAIM_HEAD`` bytes; raises ``HandshakeError``."""
     length = head[-1]
     if not 0 < length <= TARGET_MAX:
@@ -73,43 +73,45 @@ def claim_size(head: bytes) -> int:
     return CLAIM_HEAD + length
 
 
-def read_claim(secret: bytes, nonce: bytes, data: bytes) -> tuple[bytes, bytes]:
+def verify_client_proof(secret: bytes, nonce: bytes, data: bytes) -> tuple[bytes, bytes]:
     """Check the dialler's proof, and return its nonce and its target; raises ``HandshakeError``."""
     theirs, mac, name = data[:NONCE_SIZE], data[NONCE_SIZE : CLAIM_HEAD - 1], data[CLAIM_HEAD:]
-    if not hmac.compare_digest(mac, _mac(secret, b"dialler", nonce, theirs, name)):
+    if not hmac.compare_digest(mac, _compute_hmac(secret, b"dialler", nonce, theirs, name)):
         raise HandshakeError("the peer does not know our cluster secret, or has another cluster.generation")
-    return theirs, _checked(name)
+    return theirs, _validate_target_name(name)
 
 
-def answer(secret: bytes, nonce: bytes, theirs: bytes, target: bytes, status: int = OK, reason: str = "") -> bytes:
+def build_server_reply(
+    secret: bytes, nonce: bytes, theirs: bytes, target: bytes, status: int = OK, reason: str = ""
+) -> bytes:
     """The port's last message; from then on the connection is a lane (status 0), or closed."""
     text = reason.encode()[:REASON_MAX]
     tail = bytes([status, len(text)]) + text
-    return _mac(secret, b"port", nonce, theirs, target, tail) + tail
+    return _compute_hmac(secret, b"port", nonce, theirs, target, tail) + tail
 
 
-def answer_size(head: bytes) -> int:
+def server_reply_size(head: bytes) -> int:
     """The size of the whole answer that begins with these ``ANSWER_HEAD`` bytes; raises ``HandshakeError``."""
     if head[-1] > REASON_MAX:
         raise HandshakeError(f"a reason cannot have {head[-1]} bytes")
     return ANSWER_HEAD + head[-1]
 
 
-def read_answer(secret: bytes, theirs: bytes, nonce: bytes, target: str, data: bytes) -> tuple[int, str]:
+def verify_server_reply(secret: bytes, theirs: bytes, nonce: bytes, target: str, data: bytes) -> tuple[int, str]:
     """Status and reason, if the port proves itself; raises ``HandshakeError``."""
     mac, tail = data[:MAC_SIZE], data[MAC_SIZE:]
-    if not hmac.compare_digest(mac, _mac(secret, b"port", theirs, nonce, target.encode(), tail)):
+    if not hmac.compare_digest(mac, _compute_hmac(secret, b"port", theirs, nonce, target.encode(), tail)):
         raise HandshakeError("the peer does not prove that it knows our cluster secret")
     return tail[0], tail[2:].decode(errors="replace")
 
 
-def _checked(name: bytes) -> bytes:
+def _validate_target_name(name: bytes) -> bytes:
     """Check that the name is a plain id, without characters that have a meaning in a path."""
     if not _TARGET.fullmatch(name):
         raise HandshakeError("the target is no actor's name")
     return name
 
 
-def _mac(secret: bytes, role: bytes, port: bytes, dialler: bytes, target: bytes, tail: bytes = b"") -> bytes:
+def _compute_hmac(secret: bytes, role: bytes, port: bytes, dialler: bytes, target: bytes, tail: bytes = b"") -> bytes:
     body = b"logeion cluster port, %s, %d\0" % (role, VERSION) + port + dialler
     return hmac.digest(secret, body + struct.pack(">H", len(target)) + target + tail, "sha256")

@@ -36,7 +36,7 @@ class Taker(Protocol):
     loop: asyncio.AbstractEventLoop
     frames: int
 
-    def proceed(self) -> None:
+    def on_frame_admitted(self) -> None:
         """Receive the large frame now."""
 
     def close(self, reason: str) -> None:
@@ -77,33 +77,33 @@ class Intake:
         self._reserved = self._reserved_by_huge = 0
         self._watches_stalls = False
 
-    def begin(self, stream: Taker, size: int) -> bool:
-        """Whether a frame of this size may be received now. If not, ``proceed`` is called later."""
+    def try_admit_frame(self, stream: Taker, size: int) -> bool:
+        """Whether a frame of this size may be received now. If not, ``on_frame_admitted`` is called later."""
         if stream.frames == 0 and stream not in self._placed:
             if len(self._placed) >= self._slots:
                 self._queue[stream] = size
                 return False
             self._placed[stream] = None
-        if self.requests is not None and not self._has_room(self.requests, size):
+        if self.requests is not None and not self._has_free_memory(self.requests, size):
             self.waiting[stream] = size
             self.requests.begin_wait(stream)
-            self._watch_stalls(stream.loop)
+            self._schedule_stall_check(stream.loop)
             return False
-        self._reserve(stream, size)
+        self._reserve_memory(stream, size)
         return True
 
-    def grown(self, stream: Taker, have: int) -> None:
+    def on_frame_progress(self, stream: Taker, have: int) -> None:
         """``have`` bytes of the frame have arrived."""
         before = self._gathering.get(stream)
         if before is None:
             return
         self._gathering[stream] = have
         self._gathered += have - before
-        while self._holds_too_much():
+        while self._is_over_memory_limit():
             oldest = next(iter(self._gathering))
             oldest.close(f"unfinished frames hold {self._gathered} bytes, and this one is the oldest")
 
-    def end(self, stream: Taker) -> None:
+    def release_frame_memory(self, stream: Taker) -> None:
         """The frame was handed over, or the connection has ended."""
         self._queue.pop(stream, None)
         self._gathered -= self._gathering.pop(stream, 0)
@@ -116,11 +116,11 @@ class Intake:
         if stream in self._placed:
             if (timer := self._placed.pop(stream)) is not None:
                 timer.cancel()
-            self._place_next()
+            self._admit_next_queued()
 
     def is_full(self) -> bool:
         """Whether every frame above FIRST_BYTES would have to wait for memory."""
-        return self.requests is not None and not self._has_room(self.requests, 0)
+        return self.requests is not None and not self._has_free_memory(self.requests, 0)
 
     def admit_waiting(self) -> None:
         """Let the frames in for which there is room now, the oldest first."""
@@ -128,23 +128,23 @@ class Intake:
         assert requests is not None
         admitted = []
         for stream, size in self.waiting.items():
-            if self._has_room(requests, size):
-                self._reserve(stream, size)
+            if self._has_free_memory(requests, size):
+                self._reserve_memory(stream, size)
                 admitted.append(stream)
             elif self.is_full():
                 break
         for stream in admitted:
             del self.waiting[stream]
             requests.end_wait(stream)
-            stream.proceed()
+            stream.on_frame_admitted()
 
-    def _place_next(self) -> None:
+    def _admit_next_queued(self) -> None:
         if self._queue:
             stream = next(iter(self._queue))
-            if self.begin(stream, self._queue.pop(stream)):
-                stream.proceed()
+            if self.try_admit_frame(stream, self._queue.pop(stream)):
+                stream.on_frame_admitted()
 
-    def _has_room(self, requests: Requests, size: int) -> bool:
+    def _has_free_memory(self, requests: Requests, size: int) -> bool:
         reserved = self._reserved
         if self._reserved_by_huge and not self._is_huge(size):
             reserved -= max(self._reserved_by_huge - requests.limit // 2, 0)
@@ -155,7 +155,7 @@ class Intake:
     def _is_huge(self, size: int) -> bool:
         return self.requests is not None and size > self.requests.limit * HUGE_PART
 
-    def _holds_too_much(self) -> bool:
+    def _is_over_memory_limit(self) -> bool:
         if self._gathered > self._gathered_max:
             return True
         if self.requests is None or self._gathered <= self.requests.limit:
@@ -163,7 +163,7 @@ class Intake:
         # Only frames that have lost their reservations can exceed this limit.
         return self._gathered - max(self._gathering.values()) > 2 * self.requests.limit
 
-    def _reserve(self, stream: Taker, size: int) -> None:
+    def _reserve_memory(self, stream: Taker, size: int) -> None:
         self._gathering[stream] = 0
         self._reservations[stream] = size
         self._reserved += size
@@ -180,7 +180,7 @@ class Intake:
         if self._is_huge(size):
             self._reserved_by_huge -= size
 
-    def _watch_stalls(self, loop: asyncio.AbstractEventLoop) -> None:
+    def _schedule_stall_check(self, loop: asyncio.AbstractEventLoop) -> None:
         if self.waiting and not self._watches_stalls:
             self._watches_stalls = True
             progress = {stream: (stream.frames, self._gathering[stream]) for stream in self._reservations}
@@ -193,7 +193,7 @@ class Intake:
             if size and stream.frames == frames and self._gathering[stream] - had < size * STALL_PART:
                 self._end_reservation(stream)
         self.admit_waiting()
-        self._watch_stalls(loop)
+        self._schedule_stall_check(loop)
 
 
 intake: Intake = Intake()

@@ -21,7 +21,7 @@ class Dial(Protocol):
     def __call__(self, *, on_message: OnMessage | None, on_closed: OnClosed | None) -> Awaitable[Lane]: ...
 
 
-async def reach(
+async def dial_until_accepted(
     dial: Callable[[], Awaitable[Lane]], accepts: Callable[[Lane], bool] = lambda lane: True, *, longest_s: float
 ) -> Lane:
     """The first lane that is accepted; pauses grow up to ``longest_s``. A lane that is not accepted is closed."""
@@ -35,7 +35,7 @@ async def reach(
             if not lane.closed and accepts(lane):
                 return lane
             lane.close("not the actor that was dialled")
-        await asyncio.sleep(backoff.next())
+        await asyncio.sleep(backoff.next_delay_s())
 
 
 class KeptLane:
@@ -65,7 +65,7 @@ class KeptLane:
         self._began = 0.0
         self._closed = False
         # There is a task only while the lane is dialled: a worker has thousands of these lanes.
-        self._task: asyncio.Task[None] | None = spawn(loop, self._reach(again=False))
+        self._task: asyncio.Task[None] | None = spawn(loop, self._dial_until_connected(again=False))
 
     def close(self, reason: str = "closed here") -> None:
         """End the lane, and dial no more."""
@@ -75,15 +75,15 @@ class KeptLane:
         if self.lane is not None:
             self.lane.close(reason)
 
-    async def _reach(self, *, again: bool) -> None:
+    async def _dial_until_connected(self, *, again: bool) -> None:
         while True:
             if again:
                 if self._loop.time() - self._began > self._backoff.longest_s:
                     self._backoff.reset()
-                await asyncio.sleep(self._backoff.next())
+                await asyncio.sleep(self._backoff.next_delay_s())
             again, self._began = True, self._loop.time()
             try:
-                lane = await self._dial(on_message=self._on_message, on_closed=self._ended)
+                lane = await self._dial(on_message=self._on_message, on_closed=self._on_lane_closed)
             except (OSError, LaneError):
                 continue  # not up yet, or just killed
             if not lane.closed:
@@ -91,10 +91,10 @@ class KeptLane:
                 self._on_open(lane)
                 return
 
-    def _ended(self, lane: Lane, reason: str) -> None:
+    def _on_lane_closed(self, lane: Lane, reason: str) -> None:
         if self.lane is lane:
             self.lane = None
             if self._on_closed is not None:
                 self._on_closed(lane, reason)
             if not self._closed:
-                self._task = spawn(self._loop, self._reach(again=True))
+                self._task = spawn(self._loop, self._dial_until_connected(again=True))

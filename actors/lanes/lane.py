@@ -17,7 +17,7 @@ from typing import Any
 
 import msgspec
 
-from logeion.host import same_user, short_name
+from logeion.host import peer_is_same_user, short_socket_path
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import InvalidRequestError
 
@@ -25,7 +25,16 @@ from ..messages import AnyMessage, Hello, Message, Ping, Pong, Refused
 from .acceptor import Acceptor
 from .calls import Asker, Call, Calls, OnReply, OnSent
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
-from .frames import ANSWER, HEADER_MAX, PREFIX, measure, on_wire, pack, too_large, unpack
+from .frames import (
+    ANSWER,
+    HEADER_MAX,
+    PREFIX,
+    encode_frame_number,
+    pack,
+    parse_frame_size,
+    refusal_if_too_large,
+    unpack,
+)
 from .multiplexer import Multiplexer
 from .scopes import running, scope_of
 from .stream import Frame
@@ -47,12 +56,12 @@ __all__ = [
     "RefusedError",
     "connect",
     "dial",
-    "introduce",
-    "introduction",
-    "lane_over",
-    "measure",
+    "set_process_hello",
+    "current_actor_hello",
+    "open_lane_on_socket",
+    "parse_frame_size",
     "pack",
-    "refuse",
+    "refuse_unknown_message",
     "socket_path",
     "unpack",
 ]
@@ -60,7 +69,7 @@ __all__ = [
 log: logging.Logger = logging.getLogger(__name__)
 
 OnMessage = Callable[["Lane", int, AnyMessage, Frame], object]
-"""(lane, request number or 0, message, frame): ``frame.view`` is the payload; ``frame.keep()`` to keep it."""
+"""(lane, request number or 0, message, frame): ``frame.view`` is the payload; ``frame.retain_view()`` to keep it."""
 OnLane = Callable[["Lane"], object]
 OnClosed = Callable[["Lane", str], object]
 
@@ -71,18 +80,18 @@ LAST_LOOKS, LAST_LOOK_S = 100, 0.002
 _myself: Hello | None = None
 
 
-def introduce(hello: Hello) -> None:
+def set_process_hello(hello: Hello) -> None:
     """Set the ``Hello`` that this process sends on every lane from now on. The runtime calls this once."""
     global _myself
     _myself = hello
 
 
-def introduction() -> Hello:
-    """The ``Hello`` of the running actor: from the actor's loop in a worker, elsewhere from ``introduce``."""
-    return _hello_of(running.loop or asyncio._get_running_loop())
+def current_actor_hello() -> Hello:
+    """The ``Hello`` of the running actor: from the actor's loop in a worker, elsewhere from ``set_process_hello``."""
+    return _hello_for_loop(running.loop or asyncio._get_running_loop())
 
 
-def _hello_of(loop: asyncio.AbstractEventLoop | None) -> Hello:
+def _hello_for_loop(loop: asyncio.AbstractEventLoop | None) -> Hello:
     own: Hello | None = getattr(loop, "hello", None)
     if own is not None:
         return own
@@ -90,7 +99,7 @@ def _hello_of(loop: asyncio.AbstractEventLoop | None) -> Hello:
     return _myself
 
 
-def refuse(lane: Lane, request: int, message: AnyMessage, frame: Frame | None = None) -> None:
+def refuse_unknown_message(lane: Lane, request: int, message: AnyMessage, frame: Frame | None = None) -> None:
     """The one answer to a message that an actor does not know. The lane stays open: the peer may be a newer version."""
     reason = f"{lane.owner.actor} does not answer {type(message).__name__}"
     if request:
@@ -104,7 +113,7 @@ def _warn_once(reason: str) -> None:
     log.warning("message dropped: %s", reason)
 
 
-def run_as(loop: asyncio.AbstractEventLoop, callback: Callable[..., object], *arguments: object) -> None:
+def run_as_actor(loop: asyncio.AbstractEventLoop, callback: Callable[..., object], *arguments: object) -> None:
     """Run the callback as the actor that owns this loop. Only the loop of an actor in a worker has ``enter``."""
     enter = getattr(loop, "enter", None)
     if enter is None:
@@ -140,7 +149,7 @@ class Lane(Asker):
         """The lane stays in the set ``home`` until the lane closes."""
         self.loop = loop
         self.peer: Hello | None = peer
-        self.on_message: OnMessage = refuse
+        self.on_message: OnMessage = refuse_unknown_message
         self.on_closed: OnClosed | None = None
         self.requests_max = 0
         self._enter: Callable[..., object] | None = getattr(loop, "enter", None)
@@ -152,7 +161,7 @@ class Lane(Asker):
         self._home = home
         if home is not None:
             home.add(self)
-        multiplexer.carry(number, self)
+        multiplexer.register_lane(number, self)
 
     @property
     def closed(self) -> bool:
@@ -166,17 +175,17 @@ class Lane(Asker):
     @property
     def congested(self) -> bool:
         """Whether the lane's unsent bytes exceed the limit, which shows that the peer is not reading."""
-        return self._multiplexer is not None and self._multiplexer.congested(self._number)
+        return self._multiplexer is not None and self._multiplexer.is_congested(self._number)
 
     @property
     def owner(self) -> Hello:
         """The actor at this end."""
-        return _hello_of(self.loop)
+        return _hello_for_loop(self.loop)
 
     @property
-    def unanswered(self) -> int:
+    def pending_request_count(self) -> int:
         """How many requests of this end wait for their answers."""
-        return self._calls.unanswered if self._calls is not None else 0
+        return self._calls.pending_request_count if self._calls is not None else 0
 
     # Sending
 
@@ -203,14 +212,16 @@ class Lane(Asker):
             self._calls = Calls(self, multiplexer, self._number)
         if on_sent is not None and self._enter is not None:
             on_sent = partial(self._enter, on_sent)
-        number = self._calls.ask(message, payload, on_reply, timeout_s, on_sent)
+        number = self._calls.send_or_queue(message, payload, on_reply, timeout_s, on_sent)
         if taps.on:
-            taps.note("out", self, number, message, payload)
+            taps.trace_message("out", self, number, message, payload)
 
-    def call_at_once(self, call: Call, message: Message, payload: bytes, now: float) -> bool:
+    def try_call_bundled(self, call: Call, message: Message, payload: bytes, now: float) -> bool:
         """``call`` for a small request on a lane that keeps up. False: nothing has happened, and ``call`` is needed."""
         call.size = len(payload)
-        return self._calls is not None and not taps.on and self._calls.bundle(call, message, payload, now) > 0
+        return (
+            self._calls is not None and not taps.on and self._calls.try_send_in_bundle(call, message, payload, now) > 0
+        )
 
     async def request(self, message: Message, payload: Sequence[Buffer] = (), *, timeout_s: float) -> AnyMessage:
         """Send a request and await the answer.
@@ -233,7 +244,7 @@ class Lane(Asker):
     def tell(self, message: Message, payload: Sequence[Buffer] = (), on_sent: OnSent | None = None) -> None:
         """Send a message that has no answer. The message is lost if the lane closes."""
         if taps.on:
-            taps.note("out", self, 0, message, payload)
+            taps.trace_message("out", self, 0, message, payload)
         self._send(0, message, payload, on_sent)
 
     def reply(
@@ -242,19 +253,21 @@ class Lane(Asker):
         """Answer this request, once. Does nothing for request 0 (no answer is expected) or on a closed lane."""
         if request:
             if taps.on:
-                taps.note("out", self, request, message, payload)
+                taps.trace_message("out", self, request, message, payload)
             self._send(-request, message, payload, on_sent)
         elif on_sent is not None:
             on_sent()
 
     def _send(self, number: int, message: Message, payload: Sequence[Buffer], on_sent: OnSent | None) -> None:
-        if self._multiplexer is not None and not self._multiplexer.bundle(self._number, number, message, payload):
+        if self._multiplexer is not None and not self._multiplexer.try_add_to_bundle(
+            self._number, number, message, payload
+        ):
             if on_sent is not None and self._enter is not None:
                 # The connection may call ``on_sent`` while another actor's code runs.
                 on_sent = partial(self._enter, on_sent)
-            buffers, size = pack(on_wire(self._number, number), message, payload)
-            if size > HEADER_MAX and number < 0 and (refusal := too_large(buffers)):
-                buffers, size = pack(on_wire(self._number, number), refusal, ())
+            buffers, size = pack(encode_frame_number(self._number, number), message, payload)
+            if size > HEADER_MAX and number < 0 and (refusal := refusal_if_too_large(buffers)):
+                buffers, size = pack(encode_frame_number(self._number, number), refusal, ())
             self._multiplexer.send(self._number, buffers, size, on_sent)
         elif on_sent is not None:
             on_sent()
@@ -267,62 +280,62 @@ class Lane(Asker):
         multiplexer = self._multiplexer
         if multiplexer is not None:
             self._multiplexer = None
-            multiplexer.leave(self._number, reason)
-            self._over(reason)
+            multiplexer.close_lane(self._number, reason)
+            self._finish_closing(reason)
 
-    def retire(self, reason: str, looks: int = LAST_LOOKS) -> None:
+    def close_when_drained(self, reason: str, looks: int = LAST_LOOKS) -> None:
         """Close the lane after its last answers, or after a short wait for them.
 
         The news of a peer's end comes by another connection, and can overtake the answers that the peer has sent.
         """
-        if looks and not self.closed and self.unanswered:
-            self.loop.call_later(LAST_LOOK_S, self.retire, reason, looks - 1)
+        if looks and not self.closed and self.pending_request_count:
+            self.loop.call_later(LAST_LOOK_S, self.close_when_drained, reason, looks - 1)
         else:
             self.close(reason)
 
     # Receiving
 
-    def heard(self, number: int, message: AnyMessage, frame: Frame, released: bool = False) -> None:
+    def receive_message(self, number: int, message: AnyMessage, frame: Frame, released: bool = False) -> None:
         """Take a message that the connection has received for this lane, or that a fault has ``released``."""
-        if taps.on and not taps.heard(self, number, message, frame, released):
+        if taps.on and not taps.intercept_incoming(self, number, message, frame, released):
             return
         if number >= 0:
             if self._scope.held is None:
-                self._scope.call4(self.on_message, self, number, message, frame)
+                self._scope.call_with_four_args(self.on_message, self, number, message, frame)
             elif isinstance(message, Ping) and self._scope.waits_for_disk():
                 self.reply(number, Pong())
             else:
-                run_as(self.loop, self._deliver_held, number, message, frame)
+                run_as_actor(self.loop, self._deliver_held, number, message, frame)
         elif self._calls is not None:
             if (enter := self._enter) is None:
-                self._calls.answered(-number, message)
+                self._calls.on_response(-number, message)
             else:
-                enter(self._calls.answered, -number, message)
+                enter(self._calls.on_response, -number, message)
 
     def _deliver_held(self, number: int, message: AnyMessage, frame: Frame) -> None:
         """The callbacks that were held before this one may have set ``on_message``, or closed the lane."""
         if not self._told_closed:
             self.on_message(self, number, message, frame)
 
-    def ended(self, reason: str) -> None:
+    def on_peer_closed(self, reason: str) -> None:
         """The peer has closed the lane, or the connection has ended."""
         if self._multiplexer is not None:
             self._multiplexer = None
-            self._over(reason)
+            self._finish_closing(reason)
 
-    def _over(self, reason: str) -> None:
+    def _finish_closing(self, reason: str) -> None:
         if self._home is not None:
             self._home.discard(self)
-        run_as(self.loop, self._tell_all, reason)
+        run_as_actor(self.loop, self._notify_closed, reason)
         if self._enter is not None and self.loop.is_closed():
             # The callbacks would form a cycle with the ended actor.
-            self.on_message, self.on_closed = refuse, None
+            self.on_message, self.on_closed = refuse_unknown_message, None
 
-    def _tell_all(self, reason: str) -> None:
+    def _notify_closed(self, reason: str) -> None:
         self._told_closed = True
         calls, self._calls = self._calls, None
         if calls is not None:
-            calls.fail(reason)
+            calls.fail_all(reason)
         if self.on_closed is not None:
             self.on_closed(self, reason)
 
@@ -350,13 +363,13 @@ class LaneListener:
         self._acceptor = Acceptor(loop, path, self._accept)
 
     def _accept(self, sock: socket.socket, target: str) -> None:
-        multiplexer = Multiplexer(self.loop, sock, receive=self.receive, on_closed=self._multiplexers.discard)
+        multiplexer = Multiplexer(self.loop, sock, receive=self.accept_lane, on_closed=self._multiplexers.discard)
         self._multiplexers.add(multiplexer)
-        multiplexer.say(0, introduction())
+        multiplexer.send_control_message(0, current_actor_hello())
 
-    def receive(self, multiplexer: Multiplexer, number: int, hello: Hello) -> bool:
+    def accept_lane(self, multiplexer: Multiplexer, number: int, hello: Hello) -> bool:
         """Make this side's end of a lane that the peer opens."""
-        run_as(self.loop, self._on_lane, Lane(self.loop, multiplexer, number, hello, self.lanes))
+        run_as_actor(self.loop, self._on_lane, Lane(self.loop, multiplexer, number, hello, self.lanes))
         return True
 
     def close(self) -> None:
@@ -372,9 +385,9 @@ def connect(path: Path) -> socket.socket:
     # A peer that is stopped fills its backlog; to wait for it would stop this loop too.
     sock.setblocking(False)
     try:
-        with short_name(path) as name:
+        with short_socket_path(path) as name:
             sock.connect(name)
-        if not same_user(sock):
+        if not peer_is_same_user(sock):
             raise PermissionError(f"{path} is served by another user")
     except OSError:
         sock.close()
@@ -394,11 +407,11 @@ async def dial(
     Raises ``OSError`` when no process listens there now, ``LaneClosed`` when the peer ends before its Hello. Without
     ``on_message``, any message that is not an answer is refused.
     """
-    hello = msgspec.structs.replace(introduction(), to=path.stem)
-    return await lane_over(loop, connect(path), hello=hello, on_message=on_message, on_closed=on_closed)
+    hello = msgspec.structs.replace(current_actor_hello(), to=path.stem)
+    return await open_lane_on_socket(loop, connect(path), hello=hello, on_message=on_message, on_closed=on_closed)
 
 
-async def lane_over(
+async def open_lane_on_socket(
     loop: asyncio.AbstractEventLoop,
     sock: socket.socket,
     *,
@@ -408,7 +421,7 @@ async def lane_over(
 ) -> Lane:
     """A lane over a connection, once the peer has introduced itself; raises ``LaneClosed`` like ``dial``."""
     opening = Opening(loop, on_message, on_closed)
-    return await opening.over(Multiplexer(loop, sock, dialled=opening), hello or introduction())
+    return await opening.open_first_lane(Multiplexer(loop, sock, dialled=opening), hello or current_actor_hello())
 
 
 class Opening:
@@ -428,12 +441,12 @@ class Opening:
         self._opened: asyncio.Future[Lane] = loop.create_future()
         self._place: tuple[Multiplexer, int] | None = None
 
-    async def over(self, multiplexer: Multiplexer, hello: Hello) -> Lane:
+    async def open_first_lane(self, multiplexer: Multiplexer, hello: Hello) -> Lane:
         """The lane with which this connection begins."""
-        multiplexer.say(0, hello)
-        return await self.at(multiplexer, 0)
+        multiplexer.send_control_message(0, hello)
+        return await self.wait_until_open(multiplexer, 0)
 
-    async def at(self, multiplexer: Multiplexer, number: int) -> Lane:
+    async def wait_until_open(self, multiplexer: Multiplexer, number: int) -> Lane:
         """The lane of this number, once the listener has introduced itself."""
         self._place = multiplexer, number
         if self._home is not None:
@@ -447,7 +460,7 @@ class Opening:
             if self._home is not None:
                 self._home.discard(self)
 
-    def greeted(self, multiplexer: Multiplexer, number: int, hello: Hello) -> None:
+    def on_hello(self, multiplexer: Multiplexer, number: int, hello: Hello) -> None:
         """The listener has answered."""
         lane = Lane(self._loop, multiplexer, number, hello, self._home)
         if self._on_message is not None:
@@ -458,7 +471,7 @@ class Opening:
         else:
             self._opened.set_result(lane)
 
-    def failed(self, error: OSError | LaneError) -> None:
+    def on_open_failed(self, error: OSError | LaneError) -> None:
         """The lane could not be opened."""
         if not self._opened.done():
             self._opened.set_exception(error)
@@ -472,4 +485,4 @@ class Opening:
         self._opened.cancel()
         if self._place is not None:
             multiplexer, number = self._place
-            multiplexer.leave(number, reason)
+            multiplexer.close_lane(number, reason)

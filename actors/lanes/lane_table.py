@@ -23,7 +23,7 @@ from ..messages import Hello
 from .acceptor import Acceptor
 from .cluster_tls import ClusterTls
 from .errors import LaneClosed, LaneError
-from .lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, Opening, connect, introduction
+from .lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, Opening, connect, current_actor_hello
 from .multiplexer import Dialled, Multiplexer
 
 
@@ -56,10 +56,10 @@ class LaneTable:
     ) -> LaneListener:
         """Accept lanes to the actor that others dial at ``path``; ``hello`` is how it introduces itself."""
         loop = loop or self.loop
-        hello = replace(hello or introduction(), to=path.stem, process=self.path.name)
+        hello = replace(hello or current_actor_hello(), to=path.stem, process=self.path.name)
         listener = SharedListener(self, loop, path, on_lane, hello)
         self._listeners[path.stem] = listener
-        self._of(loop).add(listener)
+        self._resources_owned_by(loop).add(listener)
         return listener
 
     async def dial(
@@ -74,25 +74,27 @@ class LaneTable:
         """A lane to the actor that listens at ``path``, on the connection to its process. Raises as ``lane.dial``
         does, and ``ConnectionRefusedError`` if that process has no such actor."""
         loop = loop or self.loop
-        hello = replace(hello or introduction(), to=path.stem, process=self.path.name)
-        process = str(path) if str(path) in self._shared else _process_of(path)
+        hello = replace(hello or current_actor_hello(), to=path.stem, process=self.path.name)
+        process = str(path) if str(path) in self._shared else _process_socket_path(path)
         multiplexer = self._shared.get(process)
         if multiplexer is not None:
-            await self._until_begun(multiplexer, loop, process)
-        opening = Opening(loop, on_message, on_closed, self._of(loop))
-        if multiplexer is not None and multiplexer.shared and not multiplexer.full:
-            return await opening.at(multiplexer, multiplexer.open(hello, opening))
+            await self._wait_for_first_frame(multiplexer, loop, process)
+        opening = Opening(loop, on_message, on_closed, self._resources_owned_by(loop))
+        if multiplexer is not None and multiplexer.shared and not multiplexer.is_out_of_lane_numbers:
+            return await opening.wait_until_open(multiplexer, multiplexer.open_lane(hello, opening))
         if process == str(self.path):
             near, far = socket.socketpair()
-            own, other = self._carry(near, dialled=opening), self._carry(far)
+            own, other = self._add_multiplexer(near, dialled=opening), self._add_multiplexer(far)
             own.other_end, other.other_end = other, own
         else:
-            own = self._carry(connect(Path(process)), dialled=opening)
+            own = self._add_multiplexer(connect(Path(process)), dialled=opening)
         if multiplexer is None or multiplexer.shared:
             self._shared[process] = own
-        return await opening.over(own, hello)
+        return await opening.open_first_lane(own, hello)
 
-    async def _until_begun(self, multiplexer: Multiplexer, loop: asyncio.AbstractEventLoop, process: str) -> None:
+    async def _wait_for_first_frame(
+        self, multiplexer: Multiplexer, loop: asyncio.AbstractEventLoop, process: str
+    ) -> None:
         """Wait until the peer has said whether it can share the connection."""
         while multiplexer.shared is None:
             if multiplexer.closed:
@@ -101,7 +103,7 @@ class LaneTable:
             self._waiting.setdefault(multiplexer, []).append(begun)
             await begun
 
-    async def over(
+    async def open_lane_on_socket(
         self,
         sock: socket.socket,
         *,
@@ -110,31 +112,31 @@ class LaneTable:
         on_message: OnMessage | None = None,
         on_closed: OnClosed | None = None,
     ) -> Lane:
-        """A lane to the actor of another host to which this fresh connection leads. Raises as ``lane_over`` does.
+        """A lane to the actor of another host to which this fresh connection leads. Raises as ``open_lane_on_socket`` does.
 
         Only that host's Node knows in which process the actor runs, so this dial goes by its port. If there is a
         connection with that process already, the lane is opened there, and the new connection is closed.
         """
         loop = loop or self.loop
-        hello = hello or introduction()
-        opening = Opening(loop, on_message, on_closed, self._of(loop))
+        hello = hello or current_actor_hello()
+        opening = Opening(loop, on_message, on_closed, self._resources_owned_by(loop))
         address = sock.getpeername()
         greeting = Greeting(loop)
-        multiplexer = self._carry(sock, dialled=greeting)
-        theirs = await greeting.heard(multiplexer)
+        multiplexer = self._add_multiplexer(sock, dialled=greeting)
+        theirs = await greeting.wait_for_hello(multiplexer)
         if multiplexer.closed:
             raise LaneClosed(f"the connection to {theirs.actor} has ended")
         hello = replace(hello, to=theirs.to, process=self.path.name)
         if multiplexer.shared:
             # The key has the pid: the old connection may still look open after the process has started again.
             known = self._shared.setdefault(f"{address}/{theirs.process}/{theirs.pid}", multiplexer)
-            if known is not multiplexer and not known.full:
+            if known is not multiplexer and not known.is_out_of_lane_numbers:
                 multiplexer.close("there is a connection already")
-                return await opening.at(known, known.open(hello, opening))
-        opening.greeted(multiplexer, 0, theirs)
-        return await opening.over(multiplexer, hello)
+                return await opening.wait_until_open(known, known.open_lane(hello, opening))
+        opening.on_hello(multiplexer, 0, theirs)
+        return await opening.open_first_lane(multiplexer, hello)
 
-    async def on(
+    async def open_lane_on_connection(
         self,
         multiplexer: Multiplexer,
         name: str,
@@ -144,18 +146,18 @@ class LaneTable:
         on_closed: OnClosed,
     ) -> Lane:
         """A lane to the actor of this name, in the process to which this connection leads. Raises as ``dial`` does."""
-        if multiplexer.closed or multiplexer.full or not multiplexer.shared:
+        if multiplexer.closed or multiplexer.is_out_of_lane_numbers or not multiplexer.shared:
             raise LaneClosed(f"the connection to {name} takes no further lane")
-        opening = Opening(loop, on_message, on_closed, self._of(loop))
-        hello = replace(introduction(), to=name, process=self.path.name)
-        return await opening.at(multiplexer, multiplexer.open(hello, opening))
+        opening = Opening(loop, on_message, on_closed, self._resources_owned_by(loop))
+        hello = replace(current_actor_hello(), to=name, process=self.path.name)
+        return await opening.wait_until_open(multiplexer, multiplexer.open_lane(hello, opening))
 
     def lanes(self) -> list[Lane]:
         """The open lanes of all actors of the process."""
         dialled = [item for owned in self._owned.values() for item in owned if isinstance(item, Lane)]
         return dialled + [lane for listener in self._listeners.values() for lane in listener.lanes]
 
-    def end(self, loop: asyncio.AbstractEventLoop, reason: str = "the actor has ended") -> None:
+    def close_actor_lanes(self, loop: asyncio.AbstractEventLoop, reason: str = "the actor has ended") -> None:
         """Close all that the actor with this loop has opened, and listen for it no more."""
         for item in list(self._owned.pop(loop, ())):
             item.close(reason)
@@ -165,23 +167,23 @@ class LaneTable:
         self._acceptor.close()
         Path(self._pattern).unlink(missing_ok=True)
         for loop in list(self._owned):
-            self.end(loop, "the process ends")
+            self.close_actor_lanes(loop, "the process ends")
         for multiplexer in list(self._multiplexers):
             multiplexer.close("the process ends")
 
-    def link(self, path: str) -> None:
+    def link_to_process_socket(self, path: str) -> None:
         """Let this path lead to the process's socket, in place of what an earlier actor has left there."""
         # A new worker has the name of the dead one, and often its actors.
         with contextlib.suppress(OSError):
             if os.readlink(path) == self.path.name:
                 return
         try:
-            self._link(path)
+            self._create_symlink(path)
         except FileExistsError:
             Path(path).unlink(missing_ok=True)
-            self._link(path)
+            self._create_symlink(path)
 
-    def _link(self, path: str) -> None:
+    def _create_symlink(self, path: str) -> None:
         # A further name needs no inode. After thousands were freed, ext4 searches long for each new one.
         try:
             try:
@@ -195,10 +197,10 @@ class LaneTable:
 
     # Connections
 
-    def _of(self, loop: asyncio.AbstractEventLoop) -> set[Any]:
+    def _resources_owned_by(self, loop: asyncio.AbstractEventLoop) -> set[Any]:
         return self._owned.setdefault(loop, set())
 
-    def _carry(
+    def _add_multiplexer(
         self,
         sock: socket.socket,
         *,
@@ -209,33 +211,33 @@ class LaneTable:
             self.loop,
             sock,
             dialled=dialled,
-            receive=partial(self._receive, target),
+            receive=partial(self._accept_lane, target),
             process=self.path.name,
-            on_begun=self._begun,
-            on_closed=self._closed,
+            on_begun=self._wake_waiting_dials,
+            on_closed=self._on_connection_closed,
         )
         self._multiplexers.add(multiplexer)
         return multiplexer
 
     def _accept(self, sock: socket.socket, target: str) -> None:
-        multiplexer = self._carry(sock, target=target)
+        multiplexer = self._add_multiplexer(sock, target=target)
         if target:
             # Another host has asked for this actor, and its Hello need not be awaited.
-            multiplexer.say(0, self._listeners[target].hello)
+            multiplexer.send_control_message(0, self._listeners[target].hello)
 
-    def _receive(self, target: str, multiplexer: Multiplexer, number: int, hello: Hello) -> bool:
+    def _accept_lane(self, target: str, multiplexer: Multiplexer, number: int, hello: Hello) -> bool:
         """Accept a new lane. ``target`` is the actor that Node has named for the first lane of the connection."""
         named = not number and target
         listener = self._listeners.get(named or hello.to or self.path.stem)
         if listener is None:
             return False
         if not named:
-            multiplexer.say(number, listener.hello)
+            multiplexer.send_control_message(number, listener.hello)
         if not number and not target and multiplexer.shared:
             self._shared.setdefault(f"{self.path.parent}/{hello.process}", multiplexer)
-        return listener.receive(multiplexer, number, hello)
+        return listener.accept_lane(multiplexer, number, hello)
 
-    def _begun(self, multiplexer: Multiplexer) -> None:
+    def _wake_waiting_dials(self, multiplexer: Multiplexer) -> None:
         """Wake the dials that wait for this connection: the peer has said whether it can share, or has gone."""
         if not multiplexer.shared or multiplexer.closed:
             for process in [process for process, known in self._shared.items() if known is multiplexer]:
@@ -244,11 +246,11 @@ class LaneTable:
             if not waiting.done():
                 waiting.set_result(None)
 
-    def _closed(self, multiplexer: Multiplexer) -> None:
+    def _on_connection_closed(self, multiplexer: Multiplexer) -> None:
         self._multiplexers.discard(multiplexer)
-        self._begun(multiplexer)
+        self._wake_waiting_dials(multiplexer)
 
-    def leave(self, listener: SharedListener) -> bool:
+    def remove_listener(self, listener: SharedListener) -> bool:
         """Forget a closed listener. False if another listener has taken its name."""
         self._owned.get(listener.loop, set()).discard(listener)
         if self._listeners.get(listener.path.stem) is not listener:
@@ -263,7 +265,7 @@ class Greeting:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._hello: asyncio.Future[Hello] = loop.create_future()
 
-    async def heard(self, multiplexer: Multiplexer) -> Hello:
+    async def wait_for_hello(self, multiplexer: Multiplexer) -> Hello:
         """The actor's introduction; raises ``LaneError``."""
         try:
             return await self._hello
@@ -271,12 +273,12 @@ class Greeting:
             multiplexer.close("given up")
             raise
 
-    def greeted(self, multiplexer: Multiplexer, number: int, hello: Hello) -> None:
+    def on_hello(self, multiplexer: Multiplexer, number: int, hello: Hello) -> None:
         """The actor has introduced itself."""
         if not self._hello.done():
             self._hello.set_result(hello)
 
-    def failed(self, error: OSError | LaneError) -> None:
+    def on_open_failed(self, error: OSError | LaneError) -> None:
         """The connection has failed before the actor's introduction."""
         if not self._hello.done():
             self._hello.set_exception(error)
@@ -295,13 +297,13 @@ class SharedListener(LaneListener):
         self._on_lane = on_lane
         self._lane_table = lane_table
         if path.name != lane_table.path.name:
-            lane_table.link(str(path))
+            lane_table.link_to_process_socket(str(path))
 
     def close(self, reason: str = "closed here") -> None:
         """Listen no more, and end every lane."""
         # The actor's callback would form a cycle with the actor.
         self._on_lane = Lane.close
-        if self._lane_table.leave(self) and self.path.name != self._lane_table.path.name:
+        if self._lane_table.remove_listener(self) and self.path.name != self._lane_table.path.name:
             # An actor of the same name may have started in another process.
             with contextlib.suppress(OSError):
                 if os.readlink(self.path) == self._lane_table.path.name:
@@ -310,7 +312,7 @@ class SharedListener(LaneListener):
             lane.close(reason)
 
 
-def _process_of(path: Path) -> str:
+def _process_socket_path(path: Path) -> str:
     """The socket of the process where the actor of this path runs; raises ``OSError``."""
     try:
         return str(path).removesuffix(path.name) + os.readlink(path)

@@ -32,7 +32,7 @@ def pack_records(message: Committed) -> Committed:
     return msgspec.structs.replace(message, records=first, packed=list(map(msgspec.msgpack.encode, more)))
 
 
-def records_of(message: Committed) -> Iterator[MetadataRecord]:
+def iter_commit_records(message: Committed) -> Iterator[MetadataRecord]:
     """All records of a commit that may be packed."""
     yield from message.records
     for piece in message.packed:
@@ -45,7 +45,7 @@ class MetadataLane:
     ``applied`` gives the offset below which the follower has everything, ``image`` the resulting image. Where records
     are missing, or a snapshot would lead back, the lane is closed and dialled again: the next answer to ``Subscribe``
     fits. With ``suspicion`` a Controller that does not answer is reported to Node. ``origin`` gives the cluster id and
-    the history for ``Subscribe``. With ``packed``, ``take`` must read the records by ``records_of``.
+    the history for ``Subscribe``. With ``packed``, ``take`` must read the records by ``iter_commit_records``.
     """
 
     def __init__(
@@ -105,20 +105,20 @@ class MetadataLane:
 
     def _on_subscribed(self, reply: AnyMessage | LaneError) -> None:
         if isinstance(reply, Committed):
-            self._heard(reply)
+            self._receive_commit(reply)
         elif self.lane is not None:
             self.lane.close(f"cannot follow the metadata log: {reply}")
 
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, Committed):
-            self._heard(message)
+            self._receive_commit(message)
 
-    def _heard(self, committed: Committed) -> None:
+    def _receive_commit(self, committed: Committed) -> None:
         lane, applied = self.lane, self._applied()
         if lane is None or lane.closed:
             return
         if committed.snapshot:
-            if self._image().goes_back(applied, committed.next_offset, committed.records):
+            if self._image().is_stale_snapshot(applied, committed.next_offset, committed.records):
                 log.error("a snapshot of the metadata log up to %d goes back, and is not taken", committed.next_offset)
                 lane.close(f"a snapshot of the metadata log up to {committed.next_offset}, but {applied} is applied")
                 return

@@ -20,12 +20,12 @@ from logeion.wire.buffers import Buffer, FileRange
 from logeion.wire.errors import UnknownServerError
 
 from ..messages import AnyMessage, Bundle, Hello, LaneEnded, Message, Refused
-from .bundles import BETWEEN_HOSTS, PARTS_MAX, PAYLOAD_MAX, WITHIN_HOST, NextBundle, is_whole
+from .bundles import BETWEEN_HOSTS, PARTS_MAX, PAYLOAD_MAX, WITHIN_HOST, NextBundle, is_valid_bundle
 from .errors import LaneClosed, LaneError
-from .frames import ANSWER, LANE_MAX, LANE_SHIFT, REQUEST_MAX, measure, pack, signed, unpack
+from .frames import ANSWER, LANE_MAX, LANE_SHIFT, REQUEST_MAX, decode_request_number, pack, parse_frame_size, unpack
 from .send_order import QueuedFrame, SendOrder
 from .stream import SOCKET_BUFFER, Frame
-from .tls_stream import stream_over
+from .tls_stream import make_frame_stream
 from .turn_ends import at_turn_end
 
 HELLO_S = 5.0
@@ -49,26 +49,26 @@ class Carried:
     __slots__ = ()
 
     @abstractmethod
-    def heard(self, number: int, message: AnyMessage, frame: Frame, released: bool = False) -> None:
+    def receive_message(self, number: int, message: AnyMessage, frame: Frame, released: bool = False) -> None:
         """Take a message of the peer. ``number`` is the request's number, negative in an answer."""
 
     @abstractmethod
-    def ended(self, reason: str) -> None:
+    def on_peer_closed(self, reason: str) -> None:
         """The peer has closed the lane, or the connection has ended."""
 
 
 class Dialled(Protocol):
     """A lane that is not open yet. One of the two methods is called, once."""
 
-    def greeted(self, multiplexer: Multiplexer, number: int, hello: Hello) -> None:
-        """The listener has answered: ``carry`` is to be called."""
+    def on_hello(self, multiplexer: Multiplexer, number: int, hello: Hello) -> None:
+        """The listener has answered: ``register_lane`` is to be called."""
 
-    def failed(self, error: OSError | LaneError) -> None:
+    def on_open_failed(self, error: OSError | LaneError) -> None:
         """The lane could not be opened."""
 
 
 Receive = Callable[["Multiplexer", int, Hello], bool]
-"""(multiplexer, number of the lane that the peer opens, its Hello): calls ``carry``; False without such a listener."""
+"""(multiplexer, number of the lane that the peer opens, its Hello): calls ``register_lane``; False without such a listener."""
 
 
 class Multiplexer:
@@ -109,16 +109,16 @@ class Multiplexer:
         # Lanes whose first frame is awaited, and until when, in this order.
         self._awaited: dict[int, tuple[float, Dialled | None]] = {}
         self._timer: asyncio.TimerHandle | None = None
-        self._stream = stream_over(
+        self._stream = make_frame_stream(
             loop,
             sock,
             header_size=8,
-            measure=measure,
+            measure=parse_frame_size,
             on_frame=self._on_frame,
-            on_closed=self._closed,
+            on_closed=self._on_stream_closed,
             socket_buffer=SHARED_BUFFER if process else SOCKET_BUFFER,
         )
-        self._await(0, dialled)
+        self._expect_hello(0, dialled)
 
     @property
     def closed(self) -> bool:
@@ -126,7 +126,7 @@ class Multiplexer:
         return self._stream.closed
 
     @property
-    def full(self) -> bool:
+    def is_out_of_lane_numbers(self) -> bool:
         """Whether all numbers of lanes are used up."""
         return self._ours + 2 > LANE_MAX
 
@@ -137,41 +137,41 @@ class Multiplexer:
 
     # Lanes
 
-    def open(self, hello: Hello, dialled: Dialled) -> int:
-        """Open a further lane to the listener ``hello.to``: its number. Only where ``shared``, and not ``full``."""
+    def open_lane(self, hello: Hello, dialled: Dialled) -> int:
+        """Open a further lane to the listener ``hello.to``: its number. Only where ``shared``, and not ``is_out_of_lane_numbers``."""
         self._ours += 2
-        self._await(self._ours, dialled)
-        self.say(self._ours, hello)
+        self._expect_hello(self._ours, dialled)
+        self.send_control_message(self._ours, hello)
         return self._ours
 
-    def carry(self, number: int, lane: Carried) -> None:
+    def register_lane(self, number: int, lane: Carried) -> None:
         """Deliver the frames with this number to this lane from now on."""
         self._lanes[number] = lane
 
-    def leave(self, number: int, reason: str) -> None:
+    def close_lane(self, number: int, reason: str) -> None:
         """Close the lane of this number on this side.
 
         The peer still gets the waiting frames, up to the first frame that needs a file: the actor may close its files
         now. A congested lane drops all its waiting frames.
         """
         self._lanes.pop(number, None)
-        self._heard_from(number)
+        self._stop_expecting_hello(number)
         if not self.shared:
             self.close(reason)
             return
-        self._stream.read_files()
-        leaves = not self.congested(number)
-        for frame in self._order.drop(number):
+        self._stream.buffer_queued_file_ranges()
+        leaves = not self.is_congested(number)
+        for frame in self._order.drop_lane_frames(number):
             leaves = leaves and FileRange not in map(type, frame.buffers)
             if leaves:
                 self._order.put(number, frame)
             elif frame.on_sent is not None:
                 frame.on_sent()
-        self.say(number, LaneEnded(reason=reason))
+        self.send_control_message(number, LaneEnded(reason=reason))
 
     # Out
 
-    def say(self, lane: int, message: Message) -> None:
+    def send_control_message(self, lane: int, message: Message) -> None:
         """Send a message that is neither a request nor an answer."""
         self.send(lane, *pack(lane << LANE_SHIFT, message, ()), None)
 
@@ -185,26 +185,26 @@ class Multiplexer:
             stream.write(buffers, on_sent)
             return
         if not order.waiting:
-            stream.write((), self._next)
+            stream.write((), self._write_queued_frames)
         order.put(lane, QueuedFrame(buffers, size, on_sent))
 
-    def bundle(self, lane: int, number: int, message: Message, payload: bytes | Sequence[Buffer]) -> bool:
+    def try_add_to_bundle(self, lane: int, number: int, message: Message, payload: bytes | Sequence[Buffer]) -> bool:
         """Put the message, with a copy of its payload, into the ``Bundle`` that leaves after this turn of the loop.
 
-        ``number`` is as in ``Carried.heard``. False: the message needs a frame of its own. Such frames take turns on a
+        ``number`` is as in ``Carried.receive_message``. False: the message needs a frame of its own. Such frames take turns on a
         connection that is behind, so that large ones hold back no other partition.
         """
         if type(message) not in self._bundled or not self.shared or self._stream.waiting or self._order.waiting:
             return False
         bundle = self._bundle
-        if not bundle.add(lane, number, message, payload):
+        if not bundle.try_add(lane, number, message, payload):
             return False
         if len(bundle.parts) == 1:
             if self.other_end is None:
                 self._plan_bundle()
             elif not self._handing_over:
                 self._handing_over = True
-                self.loop.call_soon(self._hand_over)
+                self.loop.call_soon(self._deliver_local_bundles)
         elif len(bundle.parts) == PARTS_MAX or bundle.size >= PAYLOAD_MAX:
             self._send_bundle()
         return True
@@ -212,43 +212,43 @@ class Multiplexer:
     def _send_bundle(self) -> None:
         if self._bundle.parts:
             self._written += 1
-            self._stream.write(self._bundle.take())
+            self._stream.write(self._bundle.pop_frame())
 
-    def _hand_over(self) -> None:
+    def _deliver_local_bundles(self) -> None:
         """Give the bundle to the other end. A lone message that follows from it passes in the same turn of the loop."""
         end, other, self._handing_over = self, self.other_end, False
         assert other is not None
         for _ in range(RELAY_MAX):
-            end._pass_to(other)
+            end._pass_bundle_to(other)
             if len(other._bundle.parts) == 1:
                 end, other = other, end
             elif len(end._bundle.parts) != 1:
                 return
 
-    def _pass_to(self, other: Multiplexer) -> None:
+    def _pass_bundle_to(self, other: Multiplexer) -> None:
         """The bundle needs no socket, unless it would overtake a frame there."""
         bundle = self._bundle
         if other._stream.frames != self._written or other._stream.closed or self._stream.closed:
             self._send_bundle()
         elif bundle.parts:
             self._bundle = NextBundle()
-            other._deal_out(bundle.parts, b"".join(bundle.payloads), True)
+            other._dispatch_bundle_parts(bundle.parts, b"".join(bundle.payloads), True)
 
-    def congested(self, lane: int) -> bool:
+    def is_congested(self, lane: int) -> bool:
         """Whether this lane's unsent bytes exceed the limit, which shows that the peer is not reading."""
-        return self._order.size(lane) > CONGESTED if self.shared else self._stream.congested
+        return self._order.queued_bytes(lane) > CONGESTED if self.shared else self._stream.congested
 
-    def _next(self) -> None:
+    def _write_queued_frames(self) -> None:
         stream, order, room = self._stream, self._order, ROOM
         if stream.closed:
             return
         while order.waiting and room > 0:
-            frame = order.take()
+            frame = order.pop_next_frame()
             room -= frame.size
             self._written += 1
             stream.write(frame.buffers, frame.on_sent)
         if order.waiting:
-            stream.write((), self._next)
+            stream.write((), self._write_queued_frames)
 
     # In
 
@@ -263,25 +263,25 @@ class Multiplexer:
             at = number >> LANE_SHIFT & LANE_MAX
             if not number & REQUEST_MAX and isinstance(message, _WORDS):
                 if not isinstance(message, Bundle):
-                    self._word(at, message)
-                elif is_whole(message, len(payload)):
-                    self._deal_out(message.parts, payload.tobytes(), frame.alone)
+                    self._handle_control_message(at, message)
+                elif is_valid_bundle(message, len(payload)):
+                    self._dispatch_bundle_parts(message.parts, payload.tobytes(), frame.alone)
                 else:
                     self.close("the parts of a bundle do not add up to its payload")
                 return
             lane = self._lanes.get(at)
             if lane is not None:
-                lane.heard(signed(number & _OF_LANE), message, frame)
+                lane.receive_message(decode_request_number(number & _OF_LANE), message, frame)
             elif not self._was_opened(at):
                 self.close(f"a frame has come for the unopened lane {at}")
         elif self.shared is None:
-            self._begin(message)
+            self._handle_first_frame(message)
         elif (lane := self._lanes.get(0)) is not None:
-            lane.heard(signed(number), message, frame)
+            lane.receive_message(decode_request_number(number), message, frame)
         else:
             self.close(f"{type(message).__name__} has come before the lane was open")
 
-    def _deal_out(self, parts: list[tuple[int, Any, int]], payload: bytes, alone: bool) -> None:
+    def _dispatch_bundle_parts(self, parts: list[tuple[int, Any, int]], payload: bytes, alone: bool) -> None:
         """Give each lane its part of a bundle. The parts of closed lanes are dropped."""
         alone = alone and len(parts) == 1
         at, empty = 0, Frame(b"", None, alone)
@@ -292,9 +292,9 @@ class Multiplexer:
                 message = given
             if (lane := self._lanes.get(abs(number) & LANE_MAX)) is not None:
                 piece = Frame(payload[at - size : at], None, alone) if size else empty
-                lane.heard(number >> LANE_SHIFT if number >= 0 else -(-number >> LANE_SHIFT), message, piece)
+                lane.receive_message(number >> LANE_SHIFT if number >= 0 else -(-number >> LANE_SHIFT), message, piece)
 
-    def _begin(self, message: AnyMessage) -> None:
+    def _handle_first_frame(self, message: AnyMessage) -> None:
         """Handle the connection's first frame, which says whether the peer can share the connection."""
         _, dialled = self._awaited[0]
         if isinstance(message, Hello):
@@ -306,20 +306,20 @@ class Multiplexer:
             return
         if dialled is None:
             assert isinstance(message, Hello)
-            self._heard_from(0)
-            self._admit(0, message)
+            self._stop_expecting_hello(0)
+            self._accept_or_refuse_lane(0, message)
         else:
-            self._word(0, message)
+            self._handle_control_message(0, message)
         self._on_begun(self)
 
-    def _word(self, number: int, message: Hello | LaneEnded | Refused) -> None:
+    def _handle_control_message(self, number: int, message: Hello | LaneEnded | Refused) -> None:
         """Handle the first or the last frame of a lane."""
-        dialled = self._heard_from(number)
+        dialled = self._stop_expecting_hello(number)
         if dialled is not None:
             if isinstance(message, Hello):
-                dialled.greeted(self, number, message)
+                dialled.on_hello(self, number, message)
                 return
-            dialled.failed(
+            dialled.on_open_failed(
                 ConnectionRefusedError(message.reason) if isinstance(message, Refused) else LaneClosed(message.reason)
             )
             if not self.shared:
@@ -327,38 +327,38 @@ class Multiplexer:
         elif isinstance(message, LaneEnded) and self._was_opened(number):
             lane = self._lanes.pop(number, None)
             if lane is not None:
-                lane.ended(message.reason)
-        elif isinstance(message, Hello) and self._is_theirs(number) and number > self._theirs:
+                lane.on_peer_closed(message.reason)
+        elif isinstance(message, Hello) and self._is_peer_lane_number(number) and number > self._theirs:
             self._theirs = number
-            self._admit(number, message)
-        elif self._is_theirs(number) or number in self._lanes or not self._was_opened(number):
+            self._accept_or_refuse_lane(number, message)
+        elif self._is_peer_lane_number(number) or number in self._lanes or not self._was_opened(number):
             # Any other frame is a late answer for a lane that was given up.
             self.close(f"{type(message).__name__} cannot come on lane {number}")
 
-    def _admit(self, number: int, hello: Hello) -> None:
+    def _accept_or_refuse_lane(self, number: int, hello: Hello) -> None:
         """The peer opens this lane."""
         if self._receive(self, number, hello):
             return
         reason = f"no actor listens here as {hello.to or 'what was dialled'}"
-        self.say(number, Refused(code=UnknownServerError.code, reason=reason))
+        self.send_control_message(number, Refused(code=UnknownServerError.code, reason=reason))
         if not self.shared:
             self.close(reason)
 
     def _was_opened(self, number: int) -> bool:
         """Whether a lane has ever had this number. Frames for a closed lane are dropped."""
-        return number <= (self._theirs if self._is_theirs(number) else self._ours)
+        return number <= (self._theirs if self._is_peer_lane_number(number) else self._ours)
 
-    def _is_theirs(self, number: int) -> bool:
+    def _is_peer_lane_number(self, number: int) -> bool:
         return number & 1 == self._theirs & 1
 
     # The first frame of a lane
 
-    def _await(self, number: int, dialled: Dialled | None) -> None:
+    def _expect_hello(self, number: int, dialled: Dialled | None) -> None:
         self._awaited[number] = (self.loop.time() + HELLO_S, dialled)
         if self._timer is None:
-            self._timer = self.loop.call_later(HELLO_S, self._overdue)
+            self._timer = self.loop.call_later(HELLO_S, self._on_hello_timeout)
 
-    def _heard_from(self, number: int) -> Dialled | None:
+    def _stop_expecting_hello(self, number: int) -> Dialled | None:
         """Stop waiting for the first frame of this lane."""
         _, dialled = self._awaited.pop(number, (0.0, None))
         if self._timer is not None and not self._awaited and not self.shared:
@@ -368,29 +368,29 @@ class Multiplexer:
             self._timer = None
         return dialled
 
-    def _overdue(self) -> None:
+    def _on_hello_timeout(self) -> None:
         self._timer = None
         reason = f"no Hello within {HELLO_S:.0f} s"
         for number, (until, dialled) in list(self._awaited.items()):
             if until > self.loop.time():
-                self._timer = self.loop.call_at(until, self._overdue)
+                self._timer = self.loop.call_at(until, self._on_hello_timeout)
                 return
             if dialled is not None:
-                dialled.failed(LaneClosed(reason))
-            self.leave(number, reason)
+                dialled.on_open_failed(LaneClosed(reason))
+            self.close_lane(number, reason)
 
-    def _closed(self, reason: str) -> None:
+    def _on_stream_closed(self, reason: str) -> None:
         if self._timer is not None:
             self._timer.cancel()
         order, self._order = self._order, SendOrder()
         awaited, self._awaited = self._awaited, {}
         lanes, self._lanes = self._lanes, {}
-        for frame in order.all():
+        for frame in order.queued_frames():
             if frame.on_sent is not None:
                 frame.on_sent()
         for _, dialled in awaited.values():
             if dialled is not None:
-                dialled.failed(LaneClosed(reason))
+                dialled.on_open_failed(LaneClosed(reason))
         for lane in lanes.values():
-            lane.ended(reason)
+            lane.on_peer_closed(reason)
         self._on_closed(self)

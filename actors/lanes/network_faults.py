@@ -37,34 +37,34 @@ class Tapped(Protocol):
     @property
     def closed(self) -> bool: ...
     def close(self, reason: str) -> None: ...
-    def heard(self, number: int, message: AnyMessage, frame: Frame, released: bool) -> None: ...
+    def receive_message(self, number: int, message: AnyMessage, frame: Frame, released: bool) -> None: ...
 
 
-def is_spared(me: Hello, peer: Hello) -> bool:
+def is_exempt_from_faults(me: Hello, peer: Hello) -> bool:
     """Whether faults leave this lane alone: Nodes need it to supervise their actors, or to end a fault."""
     return peer.to == STEERING or peer.kind == "command" or (me.node == peer.node and "node" in (me.kind, peer.kind))
 
 
 def delay_s(faults: Sequence[Fault], me: Hello, peer: Hello) -> float:
     """How long a message of ``peer`` is held back; infinite across a network partition."""
-    if is_spared(me, peer):
+    if is_exempt_from_faults(me, peer):
         return 0.0
     remote, found = me.node != peer.node, 0.0
     for fault in faults:
-        if remote and _cuts(fault, me, peer):
+        if remote and _blocks_traffic(fault, me, peer):
             return math.inf
         if fault.verb == "delay" and _is_target(fault, me, whole_nodes=remote):
             found += fault.delay_ms / 1000
     return found
 
 
-def cuts_hosts(faults: Sequence[Fault], node: int, other: int) -> bool:
+def are_nodes_partitioned(faults: Sequence[Fault], node: int, other: int) -> bool:
     """Whether a real network with these faults would allow no new connection between the two nodes."""
     here, there = (Hello(actor="host", kind="node", node=number, pid=0) for number in (node, other))
-    return any(_cuts(fault, here, there) or _cuts(fault, there, here) for fault in faults)
+    return any(_blocks_traffic(fault, here, there) or _blocks_traffic(fault, there, here) for fault in faults)
 
 
-def _cuts(fault: Fault, me: Hello, peer: Hello) -> bool:
+def _blocks_traffic(fault: Fault, me: Hello, peer: Hello) -> bool:
     if fault.verb == "ring":
         ring = [target.node for target in fault.targets]
         if me.node not in ring or peer.node not in ring:
@@ -78,7 +78,7 @@ def stall_s(faults: Sequence[Fault], me: Hello, peer: Hello, now_ms: float) -> f
     """How long the message that arrives now waits for a flapping network, and for its lost packets."""
     found = 0.0
     for fault in faults:
-        if is_spared(me, peer) or _is_target(fault, me) == _is_target(fault, peer):
+        if is_exempt_from_faults(me, peer) or _is_target(fault, me) == _is_target(fault, peer):
             continue
         if fault.verb == "flap":
             found += max(0.0, fault.delay_ms - (now_ms - fault.at_ms) % (2 * fault.delay_ms)) / 1000
@@ -108,13 +108,13 @@ class NetworkFaults:
         self._timers: dict[Tapped, asyncio.TimerHandle] = {}
         self._bytes = 0
 
-    def change(self, faults: Sequence[Fault]) -> None:
+    def set_faults(self, faults: Sequence[Fault]) -> None:
         """Obey these faults from now on. Messages that no fault holds back any more are delivered."""
         self.faults = faults
         for lane in list(self.held):
-            self._release(lane)
+            self._deliver_due_messages(lane)
 
-    def holds(self, lane: Tapped, number: int, message: AnyMessage, frame: Frame) -> bool:
+    def hold_if_delayed(self, lane: Tapped, number: int, message: AnyMessage, frame: Frame) -> bool:
         """Keep this message if it is delayed, and say whether it is."""
         stall = stall_s(self.faults, lane.owner, lane.peer, time.time() * 1000) if lane.peer is not None else 0.0
         if lane not in self.held and not stall and not self._delay_s(lane):
@@ -125,25 +125,25 @@ class NetworkFaults:
         self._bytes += len(frame.view) + MESSAGE_BYTES
         self.held.setdefault(lane, deque()).append((self._loop.time() + stall, number, message, bytearray(frame.view)))
         if lane not in self._timers:
-            self._release(lane)
+            self._deliver_due_messages(lane)
         return True
 
     def _delay_s(self, lane: Tapped) -> float:
         return delay_s(self.faults, lane.owner, lane.peer) if lane.peer is not None else 0.0
 
-    def _release(self, lane: Tapped) -> None:
+    def _deliver_due_messages(self, lane: Tapped) -> None:
         if (timer := self._timers.pop(lane, None)) is not None:
             timer.cancel()
         queue, delay = self.held[lane], self._delay_s(lane)
         while queue:
             due = queue[0][0] + (LOST_S if math.isinf(delay) else delay)
             if self.faults and not lane.closed and due > self._loop.time():
-                self._timers[lane] = self._loop.call_at(due, self._release, lane)
+                self._timers[lane] = self._loop.call_at(due, self._deliver_due_messages, lane)
                 return
             if math.isinf(delay):
                 lane.close("a fault has partitioned the network")
             _, number, message, payload = queue.popleft()
             self._bytes -= len(payload) + MESSAGE_BYTES
             if not lane.closed:
-                lane.heard(number, message, Frame(memoryview(payload), None), released=True)
+                lane.receive_message(number, message, Frame(memoryview(payload), None), released=True)
         del self.held[lane]

@@ -28,7 +28,7 @@ class NewConnection:
 
     async def peek(self) -> bytes:
         """The peer's first bytes, which stay unread; empty if the peer has left. Only before TLS."""
-        return await self._patiently(partial(self.sock.recv, 4, socket.MSG_PEEK))
+        return await self._retry_while_blocked(partial(self.sock.recv, 4, socket.MSG_PEEK))
 
     async def begin_tls(
         self, context: ssl.SSLContext, *, host: str | None = None, thread: Executor | None = None
@@ -47,9 +47,9 @@ class NewConnection:
                 return
             except (ssl.SSLWantReadError, ssl.SSLWantWriteError) as wish:
                 writes = isinstance(wish, ssl.SSLWantWriteError)
-            await self._ready(writes)
+            await self._wait_for_socket(writes)
 
-    def forget_tls(self) -> None:
+    def drop_tls_layer(self) -> None:
         """Go back to the bare socket, on which another TLS handshake follows."""
         self.sock = socket.socket(fileno=self.sock.detach())
         self.sock.setblocking(False)
@@ -58,7 +58,7 @@ class NewConnection:
         """Read ``size`` bytes; raises ``ConnectionResetError`` if the peer leaves before."""
         data = bytearray()
         while len(data) < size:
-            more = await self._patiently(partial(self.sock.recv, size - len(data)))
+            more = await self._retry_while_blocked(partial(self.sock.recv, size - len(data)))
             if not more:
                 raise ConnectionResetError("the peer closed the connection")
             data += more
@@ -67,23 +67,23 @@ class NewConnection:
                 await asyncio.sleep(0)
         return bytes(data)
 
-    async def pass_to(self, other: NewConnection) -> None:
+    async def pipe_to(self, other: NewConnection) -> None:
         """Copy all that arrives here into the other connection, until the peer leaves."""
-        while data := await self._patiently(partial(self.sock.recv, 65_536)):
+        while data := await self._retry_while_blocked(partial(self.sock.recv, 65_536)):
             await other.write(data)
 
     async def write(self, data: bytes) -> None:
         """Send all these bytes."""
         while data:
-            data = data[await self._patiently(partial(self.sock.send, data), writes=True) :]
+            data = data[await self._retry_while_blocked(partial(self.sock.send, data), writes=True) :]
 
-    async def linger(self) -> None:
+    async def drain_before_close(self) -> None:
         """Give the peer time to read why it is refused. Closing with unread bytes would reset the connection."""
         with contextlib.suppress(OSError):
             self.sock.shutdown(socket.SHUT_WR)
             async with asyncio.timeout(LINGER_S):
                 for _ in range(LINGER_READS):
-                    if not await self._patiently(partial(self.sock.recv, 16_384)):
+                    if not await self._retry_while_blocked(partial(self.sock.recv, 16_384)):
                         return
 
     def close(self) -> None:
@@ -93,7 +93,7 @@ class NewConnection:
         else:
             self._step.add_done_callback(lambda _: self.sock.close())
 
-    async def _patiently(self, call: Callable[[], T], *, writes: bool = False) -> T:
+    async def _retry_while_blocked(self, call: Callable[[], T], *, writes: bool = False) -> T:
         while True:
             try:
                 return call()
@@ -101,18 +101,18 @@ class NewConnection:
                 writes = isinstance(wish, ssl.SSLWantWriteError)
             except BlockingIOError:
                 pass
-            await self._ready(writes)
+            await self._wait_for_socket(writes)
 
-    async def _ready(self, writes: bool) -> None:
+    async def _wait_for_socket(self, writes: bool) -> None:
         loop, descriptor = self._loop, self.sock.fileno()
         ready = loop.create_future()
-        (loop.add_writer if writes else loop.add_reader)(descriptor, _wake, ready)
+        (loop.add_writer if writes else loop.add_reader)(descriptor, _resolve_future, ready)
         try:
             await ready
         finally:
             (loop.remove_writer if writes else loop.remove_reader)(descriptor)
 
 
-def _wake(ready: asyncio.Future[None]) -> None:
+def _resolve_future(ready: asyncio.Future[None]) -> None:
     if not ready.done():
         ready.set_result(None)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 _BLOCK = re.compile(rb"-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----([^-]*)-----END")
 
 
-def certificates_in(text: bytes) -> list[bytes]:
+def extract_certificates(text: bytes) -> list[bytes]:
     """The certificates of a file, in their order."""
     found = []
     for block in _BLOCK.findall(text):
@@ -29,38 +29,42 @@ def certificates_in(text: bytes) -> list[bytes]:
     return found
 
 
-def vouch_for_any(authorities: Collection[bytes], others: Collection[bytes], links: Collection[bytes] = ()) -> bool:
+def trusts_any(authorities: Collection[bytes], others: Collection[bytes], links: Collection[bytes] = ()) -> bool:
     """Whether one of the others is one of these authorities, also in a later edition, or is signed by one of them:
     directly, or through any number of the ``links``."""
     if set(authorities) & set(others):
         return True
-    signers, ends, unreached = _parsed(authorities), _parsed(others), set(_parsed(links))
+    signers, ends, unreached = (
+        _parse_certificates(authorities),
+        _parse_certificates(others),
+        set(_parse_certificates(links)),
+    )
     while signers:
         signer = signers.pop()
-        if any(_vouches(signer, other) for other in ends):
+        if any(_is_same_or_issuer(signer, other) for other in ends):
             return True
-        reached = {link for link in unreached if _vouches(signer, link)}
+        reached = {link for link in unreached if _is_same_or_issuer(signer, link)}
         signers += reached
         unreached -= reached
     return False
 
 
-def bad_joint(text: bytes) -> str:
+def diagnose_missing_newline(text: bytes) -> str:
     """What to change in files that were joined without a line break; else empty."""
     if re.search(rb"-----[ \t]*-----BEGIN", text):
         return "an END line and a BEGIN line are joined: put a line break between them"
     return ""
 
 
-def bad_order(text: bytes) -> str:
+def diagnose_chain_order(text: bytes) -> str:
     """What to change in a chain that begins with an authority; else empty."""
-    chain = certificates_in(text)
-    if vouch_for_any(chain[:1], chain[1:]):
+    chain = extract_certificates(text)
+    if trusts_any(chain[:1], chain[1:]):
         return "an authority stands first: put the node's own certificate first, and its authorities after it"
     return ""
 
 
-def _parsed(certificates: Iterable[bytes]) -> list[Certificate]:
+def _parse_certificates(certificates: Iterable[bytes]) -> list[Certificate]:
     from cryptography import x509
 
     found = []
@@ -70,7 +74,7 @@ def _parsed(certificates: Iterable[bytes]) -> list[Certificate]:
     return found
 
 
-def _vouches(signer: Certificate, other: Certificate) -> bool:
+def _is_same_or_issuer(signer: Certificate, other: Certificate) -> bool:
     from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
     try:

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Generic, TypeVar
 
 from ..messages import Message
-from .calls import QUEUED_MAX, OnReply, setter
+from .calls import QUEUED_MAX, OnReply, future_result_setter
 from .errors import LaneBusy, LaneClosed, LaneError, NotReached
 from .lane import Lane, OnLane
 from .tasks import spawn
@@ -64,7 +64,7 @@ class LanePool(Generic[Key]):
         self._closed = False
 
     @property
-    def in_use(self) -> list[Key]:
+    def active_keys(self) -> list[Key]:
         """The keys whose lanes are open or being dialled."""
         return [*self._lanes, *self._dialling]
 
@@ -73,12 +73,12 @@ class LanePool(Generic[Key]):
         lane = self._lanes.get(key)
         return None if lane is None or lane.closed else lane
 
-    def use(self, key: Key, on_lane: OnLane, on_error: OnError) -> None:
+    def run_when_connected(self, key: Key, on_lane: OnLane, on_error: OnError) -> None:
         """Call ``on_lane`` with the open lane, now or after the dial.
 
         Otherwise ``on_error`` gets ``NotReached`` or ``LaneBusy``, never before this returns.
         """
-        if (lane := self.need(key)) is not None:
+        if (lane := self.get_or_start_dial(key)) is not None:
             on_lane(lane)
         elif (dialling := self._dialling.get(key)) is None:
             self._loop.call_soon(on_error, NotReached("there is no lane now"))
@@ -87,27 +87,27 @@ class LanePool(Generic[Key]):
         else:
             self._loop.call_soon(on_error, LaneBusy(f"{self._waiting_max} requests wait"))
 
-    async def lane(self, key: Key) -> Lane:
-        """``use`` for a task: the open lane, or the error. The dial goes on if the task is cancelled."""
+    async def wait_for_lane(self, key: Key) -> Lane:
+        """``run_when_connected`` for a task: the open lane, or the error. The dial goes on if the task is cancelled."""
         outcome: asyncio.Future[Lane | LaneError] = self._loop.create_future()
-        self.use(key, setter(outcome), setter(outcome))
+        self.run_when_connected(key, future_result_setter(outcome), future_result_setter(outcome))
         if isinstance(result := await outcome, LaneError):
             raise result
         return result
 
     def call(self, key: Key, message: Message, on_reply: OnReply, timeout_s: float) -> None:
-        """``Lane.call``, with the errors of ``use``. The time-out begins when the lane is open."""
-        self.use(key, lambda lane: lane.call(message, on_reply=on_reply, timeout_s=timeout_s), on_reply)
+        """``Lane.call``, with the errors of ``run_when_connected``. The time-out begins when the lane is open."""
+        self.run_when_connected(key, lambda lane: lane.call(message, on_reply=on_reply, timeout_s=timeout_s), on_reply)
 
     def tell(self, key: Key, message: Message) -> None:
         """Send a message that may be lost, now or after the dial. A peer that does not read its lane gets none."""
-        if (lane := self.need(key)) is not None:
+        if (lane := self.get_or_start_dial(key)) is not None:
             if not lane.congested:
                 lane.tell(message)
         elif key in self._dialling:
             self._dialling[key].messages.append(message)
 
-    def retire(self, key: Key, reason: str) -> None:
+    def close_when_drained(self, key: Key, reason: str) -> None:
         """Give up the dial, or close the lane after its last answers.
 
         The next use dials again, unless a dial has failed within the last ``redial_s``.
@@ -116,31 +116,33 @@ class LanePool(Generic[Key]):
             self._idle.pop(key).cancel()
         self.cancel_dial(key, reason)
         if key in self._lanes:
-            self._lanes.pop(key).retire(reason)
+            self._lanes.pop(key).close_when_drained(reason)
 
     def cancel_dial(self, key: Key, reason: str) -> None:
         """Give up the dial, if one is under way. An open lane stays."""
         if key in self._dialling:
             self._dialling[key].task.cancel()
-            self._give_up(key, reason)
+            self._fail_dial_waiters(key, reason)
 
     def close(self) -> None:
         """Close all lanes now, and dial no more."""
         self._closed = True
         lanes, self._lanes = self._lanes, {}
         for key in [*self._dialling, *self._idle]:
-            self.retire(key, "closed here")
+            self.close_when_drained(key, "closed here")
         for lane in lanes.values():
             lane.close()
 
-    def need(self, key: Key) -> Lane | None:
+    def get_or_start_dial(self, key: Key) -> Lane | None:
         """The open lane. If there is none, a dial is begun where that is allowed."""
         if self._closed:
             return None
         if self._idle_s is not None:
             if key in self._idle:
                 self._idle[key].cancel()
-            self._idle[key] = self._loop.call_later(self._idle_s, self.retire, key, "not needed for a while")
+            self._idle[key] = self._loop.call_later(
+                self._idle_s, self.close_when_drained, key, "not needed for a while"
+            )
         lane = self.get(key)
         if lane is None and key not in self._dialling and self._loop.time() >= self._redial_at.get(key, -math.inf):
             dialling = self._dialling[key] = _Dialling()
@@ -158,11 +160,11 @@ class LanePool(Generic[Key]):
             if self._dialling.get(key) is dialling:
                 if self._redial_s:
                     self._redial_at[key] = self._loop.time() + self._redial_s
-                self._give_up(key, str(error))
+                self._fail_dial_waiters(key, str(error))
             return
         del self._dialling[key]
         self._lanes[key] = lane
-        lane.on_closed = partial(self._ended, key)
+        lane.on_closed = partial(self._on_lane_closed, key)
         self._on_open(key, lane)
         for message in dialling.messages:
             lane.tell(message)
@@ -172,11 +174,11 @@ class LanePool(Generic[Key]):
             else:
                 on_lane(lane)
 
-    def _give_up(self, key: Key, reason: str) -> None:
+    def _fail_dial_waiters(self, key: Key, reason: str) -> None:
         for _, on_error in self._dialling.pop(key).users:
             self._loop.call_soon(on_error, NotReached(reason))
 
-    def _ended(self, key: Key, lane: Lane, reason: str) -> None:
+    def _on_lane_closed(self, key: Key, lane: Lane, reason: str) -> None:
         if self._lanes.get(key) is lane:
             del self._lanes[key]
             self._on_closed(key)

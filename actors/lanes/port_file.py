@@ -31,7 +31,7 @@ class PortFile:
         self._supervisor = os.getppid()
         self.shared = shared
 
-    async def settle(self, addresses: list[str], port: int, *, first: bool) -> int:
+    async def choose_port(self, addresses: list[str], port: int, *, first: bool) -> int:
         """The port to bind; raises ConfigError if it is taken."""
         kept, supervisor = self._read()
         if kept and supervisor == self._supervisor:
@@ -51,7 +51,7 @@ class PortFile:
             sock.close()
         return chosen
 
-    def keep(self, port: int) -> None:
+    def save_port(self, port: int) -> None:
         """Write down the bound port. A port that is not shared can do without the file: the command chose it."""
         if self._read() == (port, self._supervisor):
             return

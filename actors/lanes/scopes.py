@@ -27,7 +27,9 @@ class Scope:
     def call0(self, callback: Callable[[], object]) -> None:
         callback()
 
-    def call4(self, callback: Callable[..., object], first: Any, second: Any, third: Any, fourth: Any) -> None:
+    def call_with_four_args(
+        self, callback: Callable[..., object], first: Any, second: Any, third: Any, fourth: Any
+    ) -> None:
         callback(first, second, third, fourth)
 
 

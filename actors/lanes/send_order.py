@@ -42,7 +42,7 @@ class SendOrder:
         # What the first lane of ``_served`` has sent of its share.
         self._share_used = 0
 
-    def size(self, lane: int) -> int:
+    def queued_bytes(self, lane: int) -> int:
         """How many bytes of this lane wait."""
         return self._sizes.get(lane, 0)
 
@@ -58,7 +58,7 @@ class SendOrder:
             frames.append(frame)
             self._sizes[lane] += frame.size
 
-    def take(self) -> QueuedFrame:
+    def pop_next_frame(self) -> QueuedFrame:
         """The frame whose turn it is."""
         lanes = self._fresh if self._fresh and (self._fresh_turn or not self._served) else self._served
         self._fresh_turn = lanes is self._served
@@ -81,7 +81,7 @@ class SendOrder:
             self.waiting = bool(self._frames)
         return frame
 
-    def drop(self, lane: int) -> list[QueuedFrame]:
+    def drop_lane_frames(self, lane: int) -> list[QueuedFrame]:
         """Forget the frames of this lane."""
         frames = self._frames.pop(lane, None)
         if frames is None:
@@ -91,6 +91,6 @@ class SendOrder:
         (self._fresh if lane in self._fresh else self._served).remove(lane)
         return list(frames)
 
-    def all(self) -> Iterator[QueuedFrame]:
+    def queued_frames(self) -> Iterator[QueuedFrame]:
         """Every frame that waits."""
         return chain.from_iterable(self._frames.values())

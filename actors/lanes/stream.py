@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from logeion.host import MORE, prepare_stream, send_file
+from logeion.host import MORE, configure_stream_socket, send_file
 from logeion.wire.buffers import Buffer, FileRange
 
 from .buffers import Frame, pool
@@ -127,7 +127,7 @@ class FrameStream:
         self._registered = False
         self._writing = False
         sock.setblocking(False)
-        prepare_stream(sock, socket_buffer)
+        configure_stream_socket(sock, socket_buffer)
         self._tcp = sock.family in (socket.AF_INET, socket.AF_INET6)
         pool.loop = loop
         self.resume_reading()
@@ -135,32 +135,32 @@ class FrameStream:
     # In
 
     @property
-    def unfinished(self) -> int:
+    def missing_frame_bytes(self) -> int:
         """Bytes that the unfinished frame still lacks (0: there is none)."""
         return self._need - self._have if self._part is not None else 0
 
     def pause_reading(self) -> None:
         """Hand over no more frames after those that have arrived with the current one."""
         self._wanted = False
-        self._register()
+        self._update_read_registration()
 
     def resume_reading(self) -> None:
         """Read on."""
         if not self._wanted:
             self._wanted = True
-            self._register()
+            self._update_read_registration()
 
-    def hold(self) -> None:
+    def pause_for_memory(self) -> None:
         """The intake has no room for this frame yet."""
         self._held = True
-        self._register()
+        self._update_read_registration()
 
-    def admit(self) -> None:
+    def resume_after_memory_wait(self) -> None:
         """The intake has room now."""
         self._held = False
-        self._register()
+        self._update_read_registration()
 
-    def _register(self) -> None:
+    def _update_read_registration(self) -> None:
         reads = self._wanted and not self._held and not self.closed
         if reads and not self._registered:
             self._registered = True
@@ -193,26 +193,26 @@ class FrameStream:
                 self.close(f"{error.strerror or error}")
                 return
             if count == 0:
-                self._end(self._end_reason())
+                self._on_eof(self._eof_reason())
                 return
             budget -= count
             try:
                 if part is None:
-                    self._split(data, count)
+                    self._split_into_frames(data, count)
                     if pool.poisons and not isinstance(data, bytes):
                         pool.poison(data)
                 else:
                     self._have += count
-                    self._grown(part)
+                    self._on_partial_frame_data(part)
             except FrameError as error:
-                self._end(str(error))
+                self._on_eof(str(error))
                 return
             # Small frames cost far more than their bytes, so one read of them is enough for a turn.
             if count < most or (self.frames > frames and (part is None or not self.trusted)):
                 break
         self.last_read = self._time()
 
-    def _end_reason(self) -> str:
+    def _eof_reason(self) -> str:
         """Why a read returned nothing. A reset looks like a FIN under TLS, or after a write has taken its error."""
         if self._tcp:
             try:
@@ -223,19 +223,19 @@ class FrameStream:
                     return "Connection reset by peer"
         return PEER_CLOSED
 
-    def _end(self, reason: str) -> None:
+    def _on_eof(self, reason: str) -> None:
         if self._on_last is not None:
             self._on_last()
         self.close(reason)
 
-    def _split(self, data: bytes | memoryview, end: int) -> None:
+    def _split_into_frames(self, data: bytes | memoryview, end: int) -> None:
         """Hand over the whole frames in these ``end`` bytes, and keep the beginning of the next frame."""
         at = 0
         header_size, measure = self._header_size, self._measure
         while end - at >= header_size:
             size = measure(data[at : at + header_size] if at else data)
             if end - at < size:
-                self._begin(data[at:], size)
+                self._begin_partial_frame(data[at:], size)
                 return
             self._head = self._most if size <= TURN_SMALL else SCRATCH
             self.frames += 1
@@ -243,56 +243,56 @@ class FrameStream:
             self._on_frame(frame)
             if frame.owner is not None:
                 # Nothing else is to be done about a frame in scratch.
-                frame.handed_over()
+                frame.free_unless_retained()
             at += size
             if self.closed:
                 return
         if at < end:
-            self._begin(data[at:], header_size)
+            self._begin_partial_frame(data[at:], header_size)
 
-    def _begin(self, data: bytes | memoryview, need: int) -> None:
+    def _begin_partial_frame(self, data: bytes | memoryview, need: int) -> None:
         have = len(data)
         self._have, self._need = have, need
         if need > TURN_SMALL:
             self._head = HEAD if need >= LARGE else SCRATCH
-        if not self.trusted and need > self._first_bytes and not intake.begin(self, need):
+        if not self.trusted and need > self._first_bytes and not intake.try_admit_frame(self, need):
             # Until the intake has room, the frame holds no more than ``first_bytes``.
             self._part = memoryview(bytearray(data))
-            self.hold()
+            self.pause_for_memory()
             return
-        self._part = pool.take(need)
+        self._part = pool.acquire(need)
         self._part[:have] = data
 
-    def proceed(self) -> None:
+    def on_frame_admitted(self) -> None:
         """The intake has let this frame in: give it a buffer, and read on."""
         old = self._part
         if old is not None and not self.closed:
-            self._part = pool.take(self._need)
+            self._part = pool.acquire(self._need)
             self._part[: self._have] = old[: self._have]
-            self.admit()
+            self.resume_after_memory_wait()
 
-    def _grown(self, part: memoryview) -> None:
+    def _on_partial_frame_data(self, part: memoryview) -> None:
         if self._have < self._need:
             if not self.trusted:
-                intake.grown(self, self._have)
+                intake.on_frame_progress(self, self._have)
             return
         if self._have == self._header_size:
             need = self._measure(part[: self._have])
             if self._have < need:
                 head = bytes(part[: self._have])
-                pool.give(part)
-                self._begin(head, need)
+                pool.release(part)
+                self._begin_partial_frame(head, need)
                 return
         self._part = None
-        self._hand_over(Frame(part[: self._need], part))
+        self._deliver_frame(Frame(part[: self._need], part))
         # Only now, so that the frame's memory is counted without a gap.
         if not self.trusted:
-            intake.end(self)
+            intake.release_frame_memory(self)
 
-    def _hand_over(self, frame: Frame) -> None:
+    def _deliver_frame(self, frame: Frame) -> None:
         self.frames += 1
         self._on_frame(frame)
-        frame.handed_over()
+        frame.free_unless_retained()
 
     # Out
 
@@ -315,14 +315,14 @@ class FrameStream:
             except (BlockingIOError, InterruptedError):
                 pass
             except OSError as error:
-                self._fail(error)
+                self._on_write_error(error)
             if sent == size:
                 if on_sent is not None:
                     on_sent()
                 return
         self._out.extend([part for part in parts if len(part)])
         self.waiting += size
-        self._left(sent)
+        self._discard_sent_bytes(sent)
         if on_sent is not None:
             self._out.append(on_sent)
         if not self._writing:
@@ -334,7 +334,7 @@ class FrameStream:
         """Send what the socket takes of these ``size`` bytes in memory; returns how many."""
         return self.sock.sendmsg(parts) if len(parts) > 1 else self._send(parts[0])  # type: ignore[arg-type]
 
-    def read_files(self) -> None:
+    def buffer_queued_file_ranges(self) -> None:
         """Read the file ranges that wait: from now on their files may be closed."""
         for at, part in enumerate(self._out):
             if not isinstance(part, FileRange):
@@ -342,19 +342,21 @@ class FrameStream:
             try:
                 data = os.pread(part.fd, part.size, part.position)
             except OSError as error:
-                self._fail(error)
+                self._on_write_error(error)
                 return
             if len(data) < part.size:
-                self._fail(OSError(0, f"the file ended {part.size - len(data)} bytes before the end of a range"))
+                self._on_write_error(
+                    OSError(0, f"the file ended {part.size - len(data)} bytes before the end of a range")
+                )
                 return
             self._out[at] = data
 
-    def _fail(self, error: OSError) -> None:
+    def _on_write_error(self, error: OSError) -> None:
         """Close soon, but not now: the caller of ``write`` is not prepared for ``on_closed``."""
         self._broken = True
-        self.loop.call_soon(self._close_broken, f"{error.strerror or error}")
+        self.loop.call_soon(self._drain_and_close, f"{error.strerror or error}")
 
-    def _close_broken(self, reason: str) -> None:
+    def _drain_and_close(self, reason: str) -> None:
         """A write to an actor that has ended fails while that actor's last answers are still unread."""
         for _ in range(LAST_READS if self.trusted else 0):
             frames = self.frames
@@ -372,12 +374,12 @@ class FrameStream:
                 first()
                 continue
             try:
-                sent = self._send_file(first) if isinstance(first, FileRange) else self._send_memory()
+                sent = self._send_file(first) if isinstance(first, FileRange) else self._send_memory_buffers()
                 budget -= max(sent, CALL_BYTES)
             except (BlockingIOError, InterruptedError):
                 break
             except OSError as error:
-                self._fail(error)
+                self._on_write_error(error)
         if self.closed:
             return
         if self._out and not self._broken:
@@ -392,7 +394,7 @@ class FrameStream:
             if self._on_drained is not None:
                 self._on_drained()
 
-    def _send_memory(self) -> int:
+    def _send_memory_buffers(self) -> int:
         out = self._out
         batch: list[bytes | bytearray | memoryview] = []
         more = 0
@@ -406,10 +408,10 @@ class FrameStream:
             if not callable(buffer):
                 batch.append(buffer)
         sent = self.sock.sendmsg(batch, (), more)
-        self._left(sent)
+        self._discard_sent_bytes(sent)
         return sent
 
-    def _left(self, sent: int) -> None:
+    def _discard_sent_bytes(self, sent: int) -> None:
         """Remove the ``sent`` bytes of memory from the front of the queue."""
         out = self._out
         self.waiting -= sent
@@ -444,7 +446,7 @@ class FrameStream:
         if self.closed:
             return
         self.closed = True
-        self._register()
+        self._update_read_registration()
         if self._writing:
             self._writing = False
             self.loop.remove_writer(self._fd)
@@ -453,9 +455,9 @@ class FrameStream:
         self._out.clear()
         self.waiting = 0
         if not self.trusted:
-            intake.end(self)
+            intake.release_frame_memory(self)
         if self._part is not None:
-            pool.give(self._part)
+            pool.release(self._part)
             self._part = None
         for callback in callbacks:
             callback()

@@ -54,34 +54,34 @@ class Suspicion:
         self._loop = loop
         # A wait without requests stays until the next look: its lane will most likely have a further request by then.
         self._waiting: dict[Wait, None] = {}
-        self._alarm = Alarm(loop, self._look)
+        self._alarm = Alarm(loop, self._check_overdue_requests)
         # How many reports each process has had, and when these counts begin again.
         self._reports: dict[int, int] = {}
         self._reports_until = 0.0
 
-    def begin(self, lane: Lane, probe: Message | None = None) -> Wait:
-        """A request was sent on this lane; the result is for ``end``."""
+    def watch_request(self, lane: Lane, probe: Message | None = None) -> Wait:
+        """A request was sent on this lane; the result is for ``unwatch_request``."""
         wait = Wait(lane, probe)
-        self.asked(wait, self._loop.time())
+        self.on_request_sent(wait, self._loop.time())
         return wait
 
-    def end(self, wait: Wait) -> None:
+    def unwatch_request(self, wait: Wait) -> None:
         """Forget a request that was answered or given up."""
         self._waiting.pop(wait, None)
 
-    def asked(self, wait: Wait, now: float) -> None:
-        """A further request was sent. ``answered`` must follow."""
+    def on_request_sent(self, wait: Wait, now: float) -> None:
+        """A further request was sent. ``on_response`` must follow."""
         wait.count += 1
         if wait.count == 1:
-            self._expect(wait, now)
+            self._set_response_deadline(wait, now)
 
-    def answered(self, wait: Wait) -> None:
+    def on_response(self, wait: Wait) -> None:
         """One request has ended. A peer that answers does not hang, so the time for the others begins again."""
         wait.count -= 1
         if wait.count:
-            self._expect(wait, self._loop.time())
+            self._set_response_deadline(wait, self._loop.time())
 
-    def _expect(self, wait: Wait, now: float) -> None:
+    def _set_response_deadline(self, wait: Wait, now: float) -> None:
         wait.due = now + (PATIENCE_S if wait.probe is None else PROBE_AFTER_S)
         if not wait.listed:
             wait.listed = True
@@ -100,30 +100,30 @@ class Suspicion:
         probe: Message | None = None,
     ) -> None:
         """``lane.call`` for a request that a healthy peer answers at once. Another request needs a ``probe``."""
-        wait = self.begin(lane, probe)
+        wait = self.watch_request(lane, probe)
 
-        def answered(reply: AnyMessage | LaneError) -> None:
-            self.end(wait)
+        def on_response(reply: AnyMessage | LaneError) -> None:
+            self.unwatch_request(wait)
             on_reply(reply)
 
-        lane.call(message, payload, on_reply=answered, timeout_s=timeout_s)
+        lane.call(message, payload, on_reply=on_response, timeout_s=timeout_s)
 
     async def request(
         self, lane: Lane, message: Message, payload: Sequence[Buffer] = (), *, timeout_s: float
     ) -> AnyMessage:
         """``lane.request`` for a request that a healthy peer answers at once."""
-        wait = self.begin(lane)
+        wait = self.watch_request(lane)
         try:
             return await lane.request(message, payload, timeout_s=timeout_s)
         finally:
-            self.end(wait)
+            self.unwatch_request(wait)
 
     def close(self) -> None:
         """Forget all requests, and stop the timer."""
         self._alarm.cancel()
         self._waiting.clear()
 
-    def _look(self) -> None:
+    def _check_overdue_requests(self) -> None:
         now = self._loop.time()
         late: dict[Lane, Message | None] = {}
         for wait in list(self._waiting):
@@ -142,12 +142,12 @@ class Suspicion:
             if probe is not None:
                 self.call(lane, probe, on_reply=lambda reply: None, timeout_s=PROBE_S)
             elif lane.peer is not None:
-                self._report(lane.peer, now)
+                self._report_suspect_peer(lane.peer, now)
         if self._waiting:
             earliest = min([wait.due for wait in self._waiting])
             self._alarm.set(max(earliest, now + REST_S * len(self._waiting)))
 
-    def _report(self, peer: Hello, now: float) -> None:
+    def _report_suspect_peer(self, peer: Hello, now: float) -> None:
         if now >= self._reports_until:
             self._reports, self._reports_until = {}, now + PATIENCE_S
         count = self._reports[peer.pid] = self._reports.get(peer.pid, 0) + 1

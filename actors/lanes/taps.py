@@ -37,7 +37,7 @@ class Taps:
             self._end_trace(next(iter(self.traces)))
         self._leases[actor] = loop.call_later(LEASE_S, self._end_trace, actor)
         self.on = True
-        return self.traces.setdefault(actor, Trace()).after(after_us)
+        return self.traces.setdefault(actor, Trace()).lines_after(after_us)
 
     def _end_trace(self, actor: str) -> None:
         self._leases.pop(actor).cancel()
@@ -47,18 +47,22 @@ class Taps:
     def set_faults(self, loop: asyncio.AbstractEventLoop, faults: Sequence[Fault]) -> None:
         """Obey these delays and network partitions, and no others."""
         network_faults = self.network_faults or NetworkFaults(loop)
-        network_faults.change(faults)
+        network_faults.set_faults(faults)
         self.network_faults = network_faults if faults else None
         self.on = bool(self.traces or self.network_faults)
 
-    def heard(self, lane: Tapped, number: int, message: AnyMessage, frame: Frame, released: bool) -> bool:
+    def intercept_incoming(self, lane: Tapped, number: int, message: AnyMessage, frame: Frame, released: bool) -> bool:
         """Whether the actor may have this message now."""
-        if not released and self.network_faults is not None and self.network_faults.holds(lane, number, message, frame):
+        if (
+            not released
+            and self.network_faults is not None
+            and self.network_faults.hold_if_delayed(lane, number, message, frame)
+        ):
             return False
-        self.note("in", lane, number, message, (frame.view,))
+        self.trace_message("in", lane, number, message, (frame.view,))
         return True
 
-    def note(self, kind: str, lane: Tapped, number: int, message: Message, payload: Sequence[Buffer]) -> None:
+    def trace_message(self, kind: str, lane: Tapped, number: int, message: Message, payload: Sequence[Buffer]) -> None:
         """Add the message to its actor's trace, if there is one."""
         me, peer = lane.owner, lane.peer
         trace = self.traces.get(me.actor)

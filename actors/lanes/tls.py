@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from logeion.addresses import canonical
-from logeion.trust import new_context
+from logeion.addresses import canonical_host
+from logeion.trust import new_ssl_context
 from logeion.wire.errors import ConfigError
 
 from ..settings.config import Config
@@ -51,7 +51,7 @@ class _Ends(NamedTuple):
     peer: ssl.SSLContext
 
 
-def _of_listener(config: Config, listener: Listener) -> _Plan:
+def _listener_tls_settings(config: Config, listener: Listener) -> _Plan:
     tls = config.tls
     section, own = ("listeners", listener) if listener.cert_file else ("tls", tls)
     plan = _Plan(section, own.cert_file, own.key_file, tls.key_password_file, tls.min_version)
@@ -62,19 +62,19 @@ def _of_listener(config: Config, listener: Listener) -> _Plan:
     return plan._replace(apart=(of_nodes, tls.ca_file), chains=tuple(config.cert_files()))
 
 
-def _of_cluster(config: Config) -> _Plan:
+def _cluster_tls_settings(config: Config) -> _Plan:
     own, tls = config.cluster, config.tls
     plan = _Plan("cluster", own.cert_file, own.key_file, tls.key_password_file, "1.3", own.ca_file, "required")
     plan = plan._replace(host=config.cluster_address()[0])
     return plan._replace(apart=(own.ca_file, tls.ca_file), chains=tuple(config.cert_files()))
 
 
-def _of_http(config: Config) -> _Plan:
+def _http_tls_settings(config: Config) -> _Plan:
     own, tls = config.http, config.tls
     return _Plan("http", own.cert_file, own.key_file, tls.key_password_file, tls.min_version)
 
 
-def _of_registry(config: Config) -> _Plan:
+def _registry_tls_settings(config: Config) -> _Plan:
     """The registry requires a client's certificate if all listeners do. It asks for one if that can name a user."""
     listeners, own = config.listeners, config.registry
     like = Listener(client_auth="requested" if listeners.name_users_by_certificate else "none")
@@ -82,65 +82,65 @@ def _of_registry(config: Config) -> _Plan:
         like = Listener(client_auth="required")
     if not config.tls.cert_file:
         like = replace(like, cert_file=listeners.cert_file, key_file=listeners.key_file)
-    plan = _of_listener(config, like)
+    plan = _listener_tls_settings(config, like)
     return plan._replace(section="registry", cert_file=own.cert_file, key_file=own.key_file) if own.cert_file else plan
 
 
 def listener_context(config: Config, listener: Listener) -> ssl.SSLContext:
     """The present context of a Kafka listener."""
-    return _watched(_of_listener(config, listener)).get().port
+    return _file_watched_contexts(_listener_tls_settings(config, listener)).get().port
 
 
 def cluster_context(config: Config, *, dials: bool) -> ssl.SSLContext:
     """The present context for one end of a connection between hosts. Each end checks the other's certificate."""
-    ends = _watched(_of_cluster(config)).get()
+    ends = _file_watched_contexts(_cluster_tls_settings(config)).get()
     return ends.peer if dials else ends.port
 
 
 def http_context(config: Config) -> ssl.SSLContext:
     """A context for the admin HTTP's whole life."""
-    return _lasting(_of_http(config))
+    return _auto_reloading_context(_http_tls_settings(config))
 
 
 def registry_context(config: Config) -> ssl.SSLContext:
     """A context for the schema registry's whole life."""
-    return _lasting(_of_registry(config))
+    return _auto_reloading_context(_registry_tls_settings(config))
 
 
-def _lasting(plan: _Plan) -> ssl.SSLContext:
+def _auto_reloading_context(plan: _Plan) -> ssl.SSLContext:
     """Each handshake changes to the present certificate."""
-    watched = _watched(plan)
+    watched = _file_watched_contexts(plan)
 
-    def renew(connection: ssl.SSLSocket | ssl.SSLObject, name: str | None, context: object) -> None:
+    def use_current_certificate(connection: ssl.SSLSocket | ssl.SSLObject, name: str | None, context: object) -> None:
         connection.context = watched.get().port
 
     first = watched.get().port
-    first.sni_callback = renew
+    first.sni_callback = use_current_certificate
     return first
 
 
-def flaws(config: Config) -> list[str]:
+def find_certificate_problems(config: Config) -> list[str]:
     """Why other nodes or clients would refuse the certificates that this node shows."""
-    plans = [_of_listener(config, listener) for listener in config.listeners.all() if listener.uses_tls]
-    plans += [_of_http(config), *([_of_cluster(config)] if config.cluster.voters else [])]
-    plans += [_of_registry(config)] if config.registry.on and config.registry_cert_file() else []
-    found = (_flaw(plan, _watched(plan).get()) for plan in plans if plan.cert_file)
+    plans = [_listener_tls_settings(config, listener) for listener in config.listeners.all() if listener.uses_tls]
+    plans += [_http_tls_settings(config), *([_cluster_tls_settings(config)] if config.cluster.voters else [])]
+    plans += [_registry_tls_settings(config)] if config.registry.on and config.registry_cert_file() else []
+    found = (_find_certificate_problem(plan, _file_watched_contexts(plan).get()) for plan in plans if plan.cert_file)
     return list(dict.fromkeys(filter(None, found)))
 
 
-def lacks_name(config: Config, listener: Listener, host: str) -> bool:
+def certificate_lacks_hostname(config: Config, listener: Listener, host: str) -> bool:
     """Whether a client refuses the listener's certificate only because that does not name this host."""
-    plan = _of_listener(config, listener)
-    ends = _watched(plan).get()
-    if _flaw(plan, ends):
+    plan = _listener_tls_settings(config, listener)
+    ends = _file_watched_contexts(plan).get()
+    if _find_certificate_problem(plan, ends):
         return False
     ends.peer.check_hostname = True
-    flaw = _flaw(plan._replace(host=host), ends)
+    flaw = _find_certificate_problem(plan._replace(host=host), ends)
     ends.peer.check_hostname = False
     return bool(flaw)
 
 
-def cause_of(error: OSError) -> str:
+def format_tls_error(error: OSError) -> str:
     """An error of TLS or of a socket in a few words, without OpenSSL's line numbers."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"the peer's certificate is refused: {error.verify_message}"
@@ -148,50 +148,50 @@ def cause_of(error: OSError) -> str:
 
 
 @lru_cache(maxsize=256)
-def _watched(plan: _Plan) -> Watched[_Ends]:
+def _file_watched_contexts(plan: _Plan) -> Watched[_Ends]:
     """All actors of a process share a context. A start and a reload take this one way, so both check the same."""
     files = (plan.cert_file, plan.key_file, plan.password_file, plan.ca_file)
-    return Watched(files, partial(_ends, plan), partial(_flaw, plan))
+    return Watched(files, partial(_build_context_pair, plan), partial(_find_certificate_problem, plan))
 
 
-def _ends(plan: _Plan) -> _Ends:
-    port = _context(plan, dials=False)
+def _build_context_pair(plan: _Plan) -> _Ends:
+    port = _build_context(plan, dials=False)
     if plan.section == "cluster":
-        peer = _context(plan, dials=True)
+        peer = _build_context(plan, dials=True)
     else:
-        peer = new_context(dials=True)
+        peer = new_ssl_context(dials=True)
         peer.check_hostname = False
         # The file may also hold a key, so only its certificates are loaded.
-        chain = pem.certificates_in(read_file(f"{plan.section}.cert_file", plan.cert_file))
+        chain = pem.extract_certificates(read_file(f"{plan.section}.cert_file", plan.cert_file))
         with contextlib.suppress(ssl.SSLError, ValueError):
             peer.load_verify_locations(cadata=b"".join(chain))
     if all(plan.apart):
-        _check_apart(*plan.apart, plan.chains)
+        _check_separate_authorities(*plan.apart, plan.chains)
     return _Ends(port, peer)
 
 
-def _check_apart(of_nodes: str, of_clients: str, chains: tuple[str, ...]) -> None:
+def _check_separate_authorities(of_nodes: str, of_clients: str, chains: tuple[str, ...]) -> None:
     nodes, clients = read_file("cluster.ca_file", of_nodes), read_file("tls.ca_file", of_clients)
     links: list[bytes] = []
     for name in chains:
         # A file that cannot be read is reported by the port that shows it.
         with contextlib.suppress(ConfigError):
-            links += pem.certificates_in(read_file("cert_file", name))
-    if pem.vouch_for_any(pem.certificates_in(nodes), pem.certificates_in(clients), links):
+            links += pem.extract_certificates(read_file("cert_file", name))
+    if pem.trusts_any(pem.extract_certificates(nodes), pem.extract_certificates(clients), links):
         raise ConfigError(
             "cluster.ca_file and tls.ca_file share an authority, or the cluster's has signed the clients', so every "
             "client could join as a node: give the cluster an authority of its own"
         )
 
 
-def _flaw(plan: _Plan, ends: _Ends) -> str:
+def _find_certificate_problem(plan: _Plan, ends: _Ends) -> str:
     """Why the peer would refuse the certificate; empty if it would not. OpenSSL judges, in a handshake in memory."""
     there, back, mutual = ssl.MemoryBIO(), ssl.MemoryBIO(), plan.section == "cluster"
     try:
-        peer = ends.peer.wrap_bio(back, there, server_hostname=canonical(plan.host) or None)
+        peer = ends.peer.wrap_bio(back, there, server_hostname=canonical_host(plan.host) or None)
         port = ends.port.wrap_bio(there, back, server_side=True)
-        while not _finishes(peer):
-            _finishes(port)
+        while not _try_finish_handshake(peer):
+            _try_finish_handshake(port)
             if not back.pending:
                 break
         if mutual:
@@ -210,15 +210,15 @@ def _flaw(plan: _Plan, ends: _Ends) -> str:
     return ""
 
 
-def _finishes(end: ssl.SSLObject) -> bool:
+def _try_finish_handshake(end: ssl.SSLObject) -> bool:
     with contextlib.suppress(ssl.SSLWantReadError):
         end.do_handshake()
         return True
     return False
 
 
-def _context(plan: _Plan, *, dials: bool) -> ssl.SSLContext:
-    context = new_context(dials=dials)
+def _build_context(plan: _Plan, *, dials: bool) -> ssl.SSLContext:
+    context = new_ssl_context(dials=dials)
     context.minimum_version = VERSIONS[plan.min_version]
     context.set_ciphers(CIPHERS)
     # A ticket would let a peer in again after its certificate has expired.
@@ -241,14 +241,14 @@ def load_authorities(context: ssl.SSLContext, setting: str, name: str) -> None:
     try:
         context.load_verify_locations(name)
     except OSError as error:
-        cause = pem.bad_joint(text) or cause_of(error)
+        cause = pem.diagnose_missing_newline(text) or format_tls_error(error)
         raise ConfigError(f"{setting} {name} must hold certificates in PEM: {cause}") from error
 
 
 def _load_certificate(context: ssl.SSLContext, plan: _Plan) -> None:
     key_file = plan.key_file or plan.cert_file
 
-    def password() -> bytes:
+    def read_key_password() -> bytes:
         if not plan.password_file:
             raise ConfigError(f"the key in {key_file} is encrypted: set tls.key_password_file")
         return read_file("tls.key_password_file", plan.password_file, secret=True).rstrip(b"\r\n")
@@ -259,11 +259,11 @@ def _load_certificate(context: ssl.SSLContext, plan: _Plan) -> None:
     if b"PRIVATE KEY-----" not in read_file(f"{plan.section}.key_file", key_file):
         raise ConfigError(f"{key_file} holds no private key in PEM: set {plan.section}.key_file to the key's file")
     try:
-        context.load_cert_chain(plan.cert_file, key_file, password)
+        context.load_cert_chain(plan.cert_file, key_file, read_key_password)
     except ConfigError:
         raise
     except (OSError, ValueError) as error:
-        if mistake := pem.bad_joint(chain) or pem.bad_order(chain):
+        if mistake := pem.diagnose_missing_newline(chain) or pem.diagnose_chain_order(chain):
             raise ConfigError(f"{plan.section}.cert_file {plan.cert_file}: {mistake}") from error
         raise ConfigError(
             f"{plan.section}.cert_file {plan.cert_file} cannot be used with the key in {key_file}: {error}; "

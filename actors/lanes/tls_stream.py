@@ -13,7 +13,7 @@ import socket
 import ssl
 from typing import Any
 
-from logeion.host import cork, read_into, wake_at
+from logeion.host import read_into, set_receive_low_watermark, set_tcp_cork
 from logeion.wire.buffers import Buffer, FileRange
 
 from .stream import FrameStream
@@ -26,7 +26,7 @@ PORTION = 65_536
 _gathered = memoryview(bytearray(16 * RECORD))
 
 
-def stream_over(loop: asyncio.AbstractEventLoop, sock: socket.socket, **options: Any) -> FrameStream:
+def make_frame_stream(loop: asyncio.AbstractEventLoop, sock: socket.socket, **options: Any) -> FrameStream:
     """The stream for a socket with or without TLS."""
     return TlsStream(loop, sock, **options) if isinstance(sock, ssl.SSLSocket) else FrameStream(loop, sock, **options)
 
@@ -41,7 +41,7 @@ class TlsStream(FrameStream):
         self._reads_soon = False
         self._wakes_at = 1
         super().__init__(loop, sock, **options)
-        self._receive = self._decrypt
+        self._receive = self._decrypt_into
         self._read = self._decrypt_record
 
     # In
@@ -49,10 +49,10 @@ class TlsStream(FrameStream):
     def _on_readable(self) -> None:
         super()._on_readable()
         # OpenSSL may have taken a record of the missing bytes from the socket already.
-        size = PORTION if self.unfinished > PORTION + 2 * RECORD else 1
+        size = PORTION if self.missing_frame_bytes > PORTION + 2 * RECORD else 1
         if size != self._wakes_at and self._tcp and not self.closed:
             self._wakes_at = size
-            wake_at(self._tls, size)
+            set_receive_low_watermark(self._tls, size)
 
     def _decrypt_record(self, most: int) -> bytes:
         """One record holds a small request. A read of a further one would fail, and that costs as much again."""
@@ -64,7 +64,7 @@ class TlsStream(FrameStream):
             self._read_rest_soon()
         return data
 
-    def _decrypt(self, room: Any) -> int:
+    def _decrypt_into(self, room: Any) -> int:
         read: Any = self._tls.read
         have, size = 0, len(room)
         try:
@@ -76,13 +76,13 @@ class TlsStream(FrameStream):
         except OSError as error:
             if not have:
                 raise
-            self._fail(error)
+            self._on_write_error(error)
         if have == size:
             self._read_rest_soon()
         return have
 
-    def _register(self) -> None:
-        super()._register()
+    def _update_read_registration(self) -> None:
+        super()._update_read_registration()
         self._read_rest_soon()
 
     def _read_rest_soon(self) -> None:
@@ -107,15 +107,15 @@ class TlsStream(FrameStream):
             return 0
 
     def _send_file(self, part: FileRange) -> int:
-        return self._send_memory()
+        return self._send_memory_buffers()
 
-    def _send_memory(self) -> int:
-        data = _gathered[: self._gather()]
+    def _send_memory_buffers(self) -> int:
+        data = _gathered[: self._fill_send_buffer()]
         write, sent, size = self._tls.write, 0, len(data)
         # Each record is a system call. Corked, the records leave in large segments.
         corked = self._tcp and size > RECORD
         if corked:
-            cork(self._tls, True)
+            set_tcp_cork(self._tls, True)
         try:
             while sent < size:
                 sent += write(data[sent : sent + RECORD])
@@ -123,11 +123,11 @@ class TlsStream(FrameStream):
             raise BlockingIOError from None
         finally:
             if corked:
-                cork(self._tls, False)
-            self._left(sent)
+                set_tcp_cork(self._tls, False)
+            self._discard_sent_bytes(sent)
         return sent
 
-    def _gather(self) -> int:
+    def _fill_send_buffer(self) -> int:
         """Copy the front of the queue into the buffer; returns the number of bytes."""
         have = 0
         for part in self._out:
@@ -143,7 +143,7 @@ class TlsStream(FrameStream):
                 break
         return have
 
-    def _left(self, sent: int) -> None:
+    def _discard_sent_bytes(self, sent: int) -> None:
         """Remove the ``sent`` bytes from the queue. The callbacks between them stay at its front."""
         out, due = self._out, []
         self.waiting -= sent

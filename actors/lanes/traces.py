@@ -19,14 +19,14 @@ TEXT_MAX, ITEMS_MAX, DEPTH_MAX = 80, 5, 2
 LINES_PER_S = 500
 
 
-def summary(message: msgspec.Struct, depth: int = 0) -> str:
+def summarize_message(message: msgspec.Struct, depth: int = 0) -> str:
     """The name of the message, and the fields that may be shown."""
-    shown = ((name, _value(name, getattr(message, name), depth)) for name in message.__struct_fields__)
+    shown = ((name, _format_field(name, getattr(message, name), depth)) for name in message.__struct_fields__)
     fields = " ".join(f"{name}={text}" for name, text in shown if text)
     return f"{type(message).__name__}({fields})" if depth else f"{type(message).__name__} {fields}".rstrip()
 
 
-def _value(name: str, value: object, depth: int) -> str:
+def _format_field(name: str, value: object, depth: int) -> str:
     match value:
         case int() if name == "code" and value and value in ERRORS:
             return ERRORS[value].name
@@ -35,7 +35,7 @@ def _value(name: str, value: object, depth: int) -> str:
         case str() if name in SHOWN_TEXTS:
             return value[:TEXT_MAX]
         case msgspec.Struct() if depth < DEPTH_MAX:
-            return summary(value, depth + 1)
+            return summarize_message(value, depth + 1)
         case list() if 0 < len(value) <= ITEMS_MAX and all(type(item) is int for item in value):
             return f"[{','.join(map(str, value))}]"
         case list() | tuple() | dict() if value:
@@ -53,18 +53,18 @@ class Trace:
 
     def add(self, kind: str, peer: str, request: int, message: msgspec.Struct | str, size: int) -> None:
         """Note a message with ``size`` bytes of payload. ``request`` pairs a request with its answer; 0 for neither."""
-        self._turn()
+        self._roll_rate_window()
         self._count += 1
         if self._count <= LINES_PER_S:
-            text = message if isinstance(message, str) else summary(message)
+            text = message if isinstance(message, str) else summarize_message(message)
             self._append(kind, (f"#{request} " if request else "") + text + (f" +{size} bytes" if size else ""), peer)
 
-    def after(self, at_us: int) -> list[Line]:
+    def lines_after(self, at_us: int) -> list[Line]:
         """The lines that are newer than this time."""
-        self._turn()
+        self._roll_rate_window()
         return [line for line in self._lines if line.at_us > at_us]
 
-    def _turn(self) -> None:
+    def _roll_rate_window(self) -> None:
         second = int(time.monotonic())
         if second != self._second:
             if self._count > LINES_PER_S:

@@ -30,7 +30,7 @@ class Watched(Generic[T]):
     def __init__(self, names: Iterable[str], load: Callable[[], T], flaw: Callable[[T], str] = lambda _: "") -> None:
         self._names = [name for name in names if name]
         self._load, self._flaw = load, flaw
-        self._stamps = [_stamp(name) for name in self._names]
+        self._stamps = [_file_signature(name) for name in self._names]
         self._again = math.inf
         self._value = load()
 
@@ -39,19 +39,19 @@ class Watched(Generic[T]):
 
         The last good value stays while the files are unusable: a certificate and its key are replaced one by one.
         """
-        stamps = [_stamp(name) for name in self._names]
+        stamps = [_file_signature(name) for name in self._names]
         changed = stamps != self._stamps
         if changed or time.monotonic() >= self._again:
             self._stamps, self._again = stamps, math.inf
             try:
-                self._renew()
+                self._reload()
             except ConfigError as error:
                 self._again = time.monotonic() + AGAIN_S
                 if changed:
                     log.warning("the earlier content stays in use: %s", error)
         return self._value
 
-    def _renew(self) -> None:
+    def _reload(self) -> None:
         value = self._load()
         if flaw := self._flaw(value):
             if not self._flaw(self._value):
@@ -86,7 +86,7 @@ def read_file(setting: str, name: str, *, secret: bool = False) -> bytes:
     return data
 
 
-def _stamp(name: str) -> tuple[int, ...]:
+def _file_signature(name: str) -> tuple[int, ...]:
     try:
         found = os.stat(name)
     except OSError:

@@ -71,7 +71,7 @@ KAFKAS = {1: 29, 2: 30}
 _OURS = {kafkas: level for level, kafkas in KAFKAS.items()}
 
 
-def kafkas(feature: str, level: int) -> int:
+def to_kafka_level(feature: str, level: int) -> int:
     """Kafka's number for Logeion's level; levels beyond the table count on from its newest one."""
     if feature != METADATA_VERSION or not level:
         return level
@@ -79,12 +79,12 @@ def kafkas(feature: str, level: int) -> int:
     return KAFKAS.get(level, KAFKAS[newest] + level - newest)
 
 
-def ours(feature: str, level: int) -> int:
+def to_logeion_level(feature: str, level: int) -> int:
     """Logeion's level for the number that a client sent, be it Kafka's or Logeion's own."""
     return _OURS.get(level, level) if feature == METADATA_VERSION else level
 
 
-def named(feature: str, level: int) -> str:
+def format_level(feature: str, level: int) -> str:
     """The level as it is shown to people, with Kafka's number where there is one."""
     return f"{level} (Kafka's {KAFKAS[level]})" if feature == METADATA_VERSION and level in KAFKAS else str(level)
 
@@ -97,7 +97,7 @@ def supports(features: Mapping[str, Sequence[int]], name: str, level: int) -> bo
     return lowest <= level <= highest
 
 
-def check_security(image: MetadataImage) -> None:
+def check_security_supported(image: MetadataImage) -> None:
     """Raises ``UnsupportedVersionError`` while a registered node could not read users, ACLs or quotas."""
     for node, broker in sorted(image.brokers.items()):
         if not supports(broker.features, SECURITY, 1):
@@ -111,7 +111,7 @@ def writes_kafka_format(image: MetadataImage) -> bool:
     return image.features.get(TRANSACTION_VERSION, 0) > 0
 
 
-def without_store(image: MetadataImage) -> list[int]:
+def nodes_without_object_store(image: MetadataImage) -> list[int]:
     """The registered nodes that have no ``tiering.url``."""
     return sorted(node for node, broker in image.brokers.items() if STORE not in broker.features)
 

@@ -21,7 +21,7 @@ from logeion.wire.mirrors import PROMOTED
 from .deleted import DeletedTopics
 from .entry import MetadataEntry
 from .mirrors import CopyProgress, MirrorChanged, MirrorDeleted, MirrorStop
-from .safety import SAFETY, SAFETY_VERSION, Adopted, adopted, by_node
+from .safety import SAFETY, SAFETY_VERSION, Adopted, safest_settings, values_by_node
 from .security import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
 from .tiers import TierEnded, TierRecord, TierRemoved, TierStarted
 
@@ -151,11 +151,11 @@ class PartitionChanged(MetadataEntry, frozen=True, kw_only=True):
     epoch_gap: tuple[int, int] | None = None
 
     @property
-    def compares(self) -> bool:
+    def needs_log_comparison(self) -> bool:
         """Whether the next leader may have to be found by a comparison of logs."""
         return self.leader < 0 and bool(self.restarted)
 
-    def has_reported(self, node: int) -> bool:
+    def has_reported_log_end(self, node: int) -> bool:
         """Whether the end of this node's log is known."""
         return any(end.node == node for end in self.ends)
 
@@ -277,14 +277,14 @@ class MetadataImage:
     def apply(self, record: MetadataRecord) -> None:
         """Apply the next committed record. A record about a deleted topic changes nothing."""
         if type(record) is PartitionChanged:
-            self.share_lists(record)
-            self.put(record)
+            self.intern_replica_lists(record)
+            self.put_partition(record)
             return
         self.version += 1
         match record:
             case ClusterCreated():
                 self.cluster_id = record.cluster_id
-                self._set_level(METADATA_VERSION, record.metadata_version)
+                self._set_feature_level(METADATA_VERSION, record.metadata_version)
                 self.features.update(record.features)
             case BrokerRegistered():
                 known = self.brokers.get(record.node)
@@ -296,13 +296,13 @@ class MetadataImage:
             case BrokerChanged():
                 broker = self.brokers.get(record.node)
                 if broker is not None and broker.broker_epoch == record.broker_epoch:
-                    _put(self.fenced, record.node, record.fenced and not record.unregistered)
-                    _put(self.shutting_down, record.node, record.shutting_down)
+                    _set_membership(self.fenced, record.node, record.fenced and not record.unregistered)
+                    _set_membership(self.shutting_down, record.node, record.shutting_down)
                     if record.unregistered:
                         del self.brokers[record.node]
                     self.brokers_changed = self.version
             case FeatureLevelSet():
-                self._set_level(record.name, record.level)
+                self._set_feature_level(record.name, record.level)
             case TopicCreated():
                 self.topics[record.topic_id] = Topic(
                     topic_id=record.topic_id,
@@ -321,9 +321,9 @@ class MetadataImage:
                     self.partition_count -= len(gone.partitions)
                     for partition in gone.partitions if self.mirror_stops else ():
                         self.mirror_stops.pop((gone.topic_id, partition), None)
-                    self._forget_progress(gone)
+                    self._forget_copy_progress(gone)
                     for state in gone.partitions.values() if self._indexed else ():
-                        self._index(state, state.replicas, [])
+                        self._update_node_index(state, state.replicas, [])
                 if gone is not None and self._ids.get(gone.name) == gone.topic_id:
                     del self._ids[gone.name]
                     self._metric_names.pop(_metric_name(gone.name), None)
@@ -365,8 +365,8 @@ class MetadataImage:
                 self.tier_removals.pop(record.tier_id, None)
                 self.last_removed_tier = record
 
-    def put(self, state: PartitionChanged) -> PartitionChanged | None:
-        """``apply`` without ``share_lists``, which takes most of the time. Returns the partition's state before."""
+    def put_partition(self, state: PartitionChanged) -> PartitionChanged | None:
+        """``apply`` without ``intern_replica_lists``, which takes most of the time. Returns the partition's state before."""
         self.version += 1
         topic = self.topics.get(state.topic_id)
         if topic is None:
@@ -374,12 +374,12 @@ class MetadataImage:
         before = topic.partitions.get(state.partition)
         self.partition_count += before is None
         if self._indexed and (before is None or before.replicas != state.replicas):
-            self._index(state, before.replicas if before is not None else [], state.replicas)
+            self._update_node_index(state, before.replicas if before is not None else [], state.replicas)
         topic.partitions[state.partition] = state
         topic.changed = self.version
         return before
 
-    def share_lists(self, state: PartitionChanged) -> None:
+    def intern_replica_lists(self, state: PartitionChanged) -> None:
         """Let partitions with equal replicas share the lists: else these are most of what a partition takes."""
         for field in _LISTS:
             nodes = getattr(state, field)
@@ -387,7 +387,7 @@ class MetadataImage:
             if known is not nodes:
                 msgspec.structs.force_setattr(state, field, known)
 
-    def _index(self, state: PartitionChanged, before: list[int], after: list[int]) -> None:
+    def _update_node_index(self, state: PartitionChanged, before: list[int], after: list[int]) -> None:
         key = (state.topic_id, state.partition)
         for node in before:
             if node not in after:
@@ -395,7 +395,7 @@ class MetadataImage:
         for node in after:
             self._by_node.setdefault(node, {})[key] = None
 
-    def _set_level(self, name: str, level: int) -> None:
+    def _set_feature_level(self, name: str, level: int) -> None:
         if level:
             self.features[name] = level
         else:
@@ -403,30 +403,30 @@ class MetadataImage:
         if name == METADATA_VERSION:
             self.metadata_version = level
         if name == SAFETY_VERSION:
-            self._renew_defaults()
+            self._recompute_defaults()
 
-    def _renew_defaults(self) -> None:
-        self.safety = adopted(self._configs) if SAFETY_VERSION in self.features else {}
+    def _recompute_defaults(self) -> None:
+        self.safety = safest_settings(self._configs) if SAFETY_VERSION in self.features else {}
         self.defaults = self.defaults_with(())
 
     def _apply_group_config(self, record: ConfigChanged) -> None:
         values = dict(self._groups.get(record.name, _NOTHING))
-        _set(values, record)
+        _apply_config_change(values, record)
         if values:
-            self._groups[record.name] = _shared(tuple(values.items()))
+            self._groups[record.name] = _intern_settings(tuple(values.items()))
         else:
             self._groups.pop(record.name, None)
 
     def _apply_config(self, record: ConfigChanged) -> None:
         where = (record.resource, record.name)
         values = self._configs.setdefault(where, {})
-        _set(values, record)
+        _apply_config_change(values, record)
         if not values:
             del self._configs[where]
         if record.resource in ("broker", SAFETY):
-            self._renew_defaults()
+            self._recompute_defaults()
         if record.resource == "topic" and record.key in THROTTLED:
-            _put(self.throttled, record.name, not THROTTLED.isdisjoint(values))
+            _set_membership(self.throttled, record.name, not THROTTLED.isdisjoint(values))
         if record.resource == QUORUM:
             host, _, port = values.get(ADDRESS, "").rpartition(":")
             if host and port.isdigit():
@@ -437,9 +437,9 @@ class MetadataImage:
         if topic is not None:
             topic.changed = self.version
             if record.key == MARK and not record.value:
-                self._forget_progress(topic)
+                self._forget_copy_progress(topic)
 
-    def _forget_progress(self, topic: Topic) -> None:
+    def _forget_copy_progress(self, topic: Topic) -> None:
         for partition in topic.partitions if self.copy_progress else ():
             self.copy_progress.pop((topic.topic_id, partition), None)
 
@@ -448,7 +448,7 @@ class MetadataImage:
         for record in records:
             self.apply(record)
 
-    def restored(self, records: Iterable[MetadataRecord]) -> MetadataImage:
+    def build_from_snapshot(self, records: Iterable[MetadataRecord]) -> MetadataImage:
         """A new image from a snapshot, to replace this one. Its ``version`` counts on from this image's, so nothing
         that was cached from this image matches the new one."""
         image = MetadataImage(self.own_defaults, self.node, indexed=self._indexed)
@@ -456,7 +456,7 @@ class MetadataImage:
         image.apply_all(records)
         return image
 
-    def goes_back(self, applied: int, next_offset: int, records: Sequence[MetadataRecord]) -> bool:
+    def is_stale_snapshot(self, applied: int, next_offset: int, records: Sequence[MetadataRecord]) -> bool:
         """Whether a snapshot is older than this image, which has all records below ``applied``, or of another cluster.
 
         A reader of such a snapshot would treat the topics that it lacks as deleted.
@@ -467,11 +467,11 @@ class MetadataImage:
         same = isinstance(first, ClusterCreated) and first.cluster_id == self.cluster_id
         return bool(self.cluster_id) and not same
 
-    def cordoned(self, node: int) -> bool:
+    def is_cordoned(self, node: int) -> bool:
         """Whether this node takes no new replicas."""
         return "*" in self.configs_of("broker", str(node)).get(CORDONED, "")
 
-    def eligible(self, node: int) -> bool:
+    def is_eligible(self, node: int) -> bool:
         """Whether this node may lead and be in an ISR: registered, not fenced, not shutting down."""
         return node in self.brokers and node not in self.fenced and node not in self.shutting_down
 
@@ -480,7 +480,7 @@ class MetadataImage:
         topic_id = self._ids.get(name)
         return None if topic_id is None else self.topics[topic_id]
 
-    def same_in_metrics(self, name: str) -> str | None:
+    def colliding_topic_name(self, name: str) -> str | None:
         """The topic whose name is the same as this one in metrics, where '.' and '_' are one character."""
         return self._metric_names.get(_metric_name(name))
 
@@ -518,15 +518,15 @@ class MetadataImage:
         topics = self.topics
         return [topics[topic_id].partitions[partition] for topic_id, partition in self._by_node.get(node, ())]
 
-    def offline(self) -> list[PartitionChanged]:
+    def offline_partitions(self) -> list[PartitionChanged]:
         """The partitions without a leader."""
         return [state for state in self.partitions() if state.leader == -1]
 
-    def under_replicated(self) -> list[PartitionChanged]:
+    def under_replicated_partitions(self) -> list[PartitionChanged]:
         """The partitions with replicas out of the ISR, not counting replicas that a reassignment is still adding."""
         return [state for state in self.partitions() if len(state.isr) < len(state.replicas) - len(state.adding)]
 
-    def under_min_isr(self) -> list[PartitionChanged]:
+    def under_min_isr_partitions(self) -> list[PartitionChanged]:
         """The partitions whose ISR is too small for acks=all."""
         found = []
         for topic in self.topics.values():
@@ -534,7 +534,7 @@ class MetadataImage:
             found += [state for state in topic.partitions.values() if len(state.isr) < min(least, len(state.replicas))]
         return found
 
-    def reassigning(self) -> list[PartitionChanged]:
+    def reassigning_partitions(self) -> list[PartitionChanged]:
         """The partitions whose reassignment is under way."""
         return [state for state in self.partitions() if state.adding or state.removing]
 
@@ -545,7 +545,7 @@ class MetadataImage:
         return self._configs.get((resource, name), _NOTHING)
 
     @property
-    def losses(self) -> Mapping[str, str]:
+    def unacknowledged_losses(self) -> Mapping[str, str]:
         """The losses that no operator has acknowledged: a sentence for each partition or node."""
         return self.configs_of(LOSS, "")
 
@@ -553,27 +553,27 @@ class MetadataImage:
         """The ``defaults`` as they will be once these changes are applied; unless ``shared``, without ``safety``."""
         configs = {where: dict(values) for where, values in self._configs.items() if where[0] in ("broker", SAFETY)}
         for change in changes:
-            _set(configs.setdefault((change.resource, change.name), {}), change)
+            _apply_config_change(configs.setdefault((change.resource, change.name), {}), change)
         found = dict(self.own_defaults)
         for name in ("", str(self.node)):
             values = configs.get(("broker", name), {})
             found.update((BROKER_NAMES[key], value) for key, value in values.items() if key in BROKER_NAMES)
-        for key, setting in adopted(configs).items() if shared and SAFETY_VERSION in self.features else ():
+        for key, setting in safest_settings(configs).items() if shared and SAFETY_VERSION in self.features else ():
             if setting.value != found.get(key, TOPIC_CONFIGS[key].default):
                 found[key] = setting.value
         return found
 
     def safety_by_node(self, key: str) -> dict[int, str]:
         """The value of this safety setting that each node uses below ``safety.version`` 1."""
-        return by_node(self._configs, key)
+        return values_by_node(self._configs, key)
 
-    def set_configs(self) -> Iterator[ConfigChanged]:
+    def explicit_configs(self) -> Iterator[ConfigChanged]:
         """All configuration keys that are set on any resource."""
         for resource, name in (*self._configs, *(("group", name) for name in self._groups)):
             for key, value in self.configs_of(resource, name).items():
                 yield ConfigChanged(resource=resource, name=name, key=key, value=value)
 
-    def configured(self, resource: str) -> list[str]:
+    def configured_resource_names(self, resource: str) -> list[str]:
         """The names of the resources of this kind that have any key set."""
         return [*self._groups] if resource == "group" else [name for kind, name in self._configs if kind == resource]
 
@@ -596,11 +596,11 @@ class MetadataImage:
         """The topic's ``min.insync.replicas``. A partition with fewer replicas needs only as many as it has."""
         return int(self.topic_config(name, "min.insync.replicas"))
 
-    def unclean_election(self, name: str) -> bool:
+    def allows_unclean_election(self, name: str) -> bool:
         """Whether a replica that may lack records may lead if no other replica can."""
         return self.topic_config(name, "unclean.leader.election.enable").strip().lower() == "true"
 
-    def records(self) -> list[MetadataRecord]:
+    def snapshot_records(self) -> list[MetadataRecord]:
         """A snapshot: applied to an empty image with the same ``own_defaults``, these records make this image again."""
         found: list[MetadataRecord] = []
         if self.cluster_id:
@@ -621,8 +621,8 @@ class MetadataImage:
             found.append(TopicCreated(topic_id=topic.topic_id, name=topic.name, internal=topic.internal))
             found += topic.partitions.values()
         found += (TopicDeleted(topic_id=topic_id) for topic_id in self.deleted)
-        found += self.set_configs()
-        found += self.security.records()
+        found += self.explicit_configs()
+        found += self.security.snapshot_records()
         if self.last_deleted_mirror is not None:
             found.append(self.last_deleted_mirror)
         found += self.mirrors.values()
@@ -638,7 +638,7 @@ class MetadataImage:
         return found
 
 
-def _set(values: dict[str, str], change: ConfigChanged) -> None:
+def _apply_config_change(values: dict[str, str], change: ConfigChanged) -> None:
     if change.value is None:
         values.pop(change.key, None)
     else:
@@ -646,7 +646,7 @@ def _set(values: dict[str, str], change: ConfigChanged) -> None:
 
 
 @lru_cache(maxsize=16)
-def _shared(settings: tuple[tuple[str, str], ...]) -> Mapping[str, str]:
+def _intern_settings(settings: tuple[tuple[str, str], ...]) -> Mapping[str, str]:
     """The same mapping for equal settings; nobody may change it."""
     return {sys.intern(key): value for key, value in settings}
 
@@ -655,7 +655,7 @@ def _metric_name(name: str) -> str:
     return name.replace(".", "_")
 
 
-def _put(among: set[T], item: T, present: bool) -> None:
+def _set_membership(among: set[T], item: T, present: bool) -> None:
     if present:
         among.add(item)
     else:

@@ -36,45 +36,45 @@ class Adopted(NamedTuple):
     def __str__(self) -> str:
         if not self.overruled:
             return self.value
-        return f"{self.value} (from {named(self.nodes)}; less safe on {named(self.overruled)})"
+        return f"{self.value} (from {format_nodes(self.nodes)}; less safe on {format_nodes(self.overruled)})"
 
 
-def named(nodes: list[int]) -> str:
+def format_nodes(nodes: list[int]) -> str:
     """Such as "node 1" and "nodes 1, 2"."""
     return f"node{'s' * (len(nodes) > 1)} {', '.join(map(str, nodes))}"
 
 
-def defaults_for(nodes: int) -> dict[str, str]:
+def defaults_for_cluster_size(nodes: int) -> dict[str, str]:
     """The defaults of a cluster that begins with this number of nodes, where they are safer than Kafka's."""
     return {MIN_ISR: "2"} if nodes >= 3 else {}
 
 
-def of_file(defaults: Mapping[str, str]) -> dict[str, str]:
+def settings_to_report(defaults: Mapping[str, str]) -> dict[str, str]:
     """What a node with these defaults of topics reports."""
-    return {key: TOPIC_CONFIGS[key].show(defaults[key]) if key in defaults else "" for key in RANKS}
+    return {key: TOPIC_CONFIGS[key].format_value(defaults[key]) if key in defaults else "" for key in RANKS}
 
 
-def by_node(configs: Configs, key: str, default: str = "") -> dict[int, str]:
+def values_by_node(configs: Configs, key: str, default: str = "") -> dict[int, str]:
     """Each node's own value: set at run time, or in its file, or ``default``, or Kafka's default."""
     row, found = TOPIC_CONFIGS[key], {}
     for (resource, name), file in configs.items():
         if resource == SAFETY and name and key in file:
             run_time = {**configs.get(("broker", ""), {}), **configs.get(("broker", name), {})}
-            found[int(name)] = row.show(run_time.get(row.broker) or file[key] or default or row.default)
+            found[int(name)] = row.format_value(run_time.get(row.broker) or file[key] or default or row.default)
     return dict(sorted(found.items()))
 
 
-def adopted(configs: Configs) -> dict[str, Adopted]:
+def safest_settings(configs: Configs) -> dict[str, Adopted]:
     """The safest value of each setting. There is none before the first node has reported its file."""
     found = {}
     for key, rank in RANKS.items():
-        if values := by_node(configs, key, configs.get((SAFETY, ""), {}).get(key, "")):
+        if values := values_by_node(configs, key, configs.get((SAFETY, ""), {}).get(key, "")):
             safest = max(values.values(), key=rank)
             nodes = [node for node, value in values.items() if value == safest]
             found[key] = Adopted(safest, nodes, [node for node in values if node not in nodes])
     return found
 
 
-def described(settings: Mapping[str, Adopted]) -> str:
+def format_settings(settings: Mapping[str, Adopted]) -> str:
     """One line for operators."""
     return ", ".join(f"{key}={setting}" for key, setting in settings.items())

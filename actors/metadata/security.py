@@ -96,18 +96,18 @@ class SecurityImage:
 
     def apply(self, record: SecurityRecord) -> None:
         """Apply the next committed record."""
-        self.size += self.growth(record)
+        self.size += self.size_change(record)
         match record:
             case CredentialChanged():
-                _put(self.credentials, record.user, record.mechanism, record.credential)
+                _set_nested(self.credentials, record.user, record.mechanism, record.credential)
             case QuotaChanged():
-                _put(self.quotas, record.entity, record.key, record.value)
+                _set_nested(self.quotas, record.entity, record.key, record.value)
             case AclChanged(acl=acl):
                 rules = self.acls.get(acl.pattern, {}).get(acl.principal, set())
                 self.acl_count -= len(rules)
                 (rules.discard if record.removed else rules.add)(acl)
                 self.acl_count += len(rules)
-                _put(self.acls, acl.pattern, acl.principal, rules or None)
+                _set_nested(self.acls, acl.pattern, acl.principal, rules or None)
         # Last, so that what a Coordinator's thread derives meanwhile does not pass for the new version.
         self.version += 1
 
@@ -115,7 +115,7 @@ class SecurityImage:
         """The user's credential for ``SCRAM-SHA-256`` or ``SCRAM-SHA-512``."""
         return self.credentials.get(user, {}).get(mechanism)
 
-    def present(self, record: SecurityRecord) -> SecurityRecord:
+    def current_record(self, record: SecurityRecord) -> SecurityRecord:
         """The record that states the present value of what ``record`` changes."""
         match record:
             case CredentialChanged():
@@ -125,9 +125,9 @@ class SecurityImage:
             case AclChanged(acl=acl):
                 return AclChanged(acl=acl, removed=acl not in self.acls.get(acl.pattern, {}).get(acl.principal, ()))
 
-    def growth(self, record: SecurityRecord) -> int:
+    def size_change(self, record: SecurityRecord) -> int:
         """By how many bytes the record would change ``size``."""
-        return _kept(record) - _kept(self.present(record))
+        return _stored_size(record) - _stored_size(self.current_record(record))
 
     def all_acls(self) -> Iterator[Acl]:
         """All ACLs; those of one pattern follow each other."""
@@ -135,7 +135,7 @@ class SecurityImage:
             for rules in by_principal.values():
                 yield from sorted(rules)
 
-    def records(self) -> Iterator[SecurityRecord]:
+    def snapshot_records(self) -> Iterator[SecurityRecord]:
         """This image's part of a snapshot."""
         for user, credentials in self.credentials.items():
             for mechanism, credential in credentials.items():
@@ -146,19 +146,19 @@ class SecurityImage:
                 yield QuotaChanged(entity=entity, key=key, value=value)
 
 
-def size_of(value: object) -> int:
+def encoded_size(value: object) -> int:
     """The bytes of records or ACLs in a message."""
     return len(msgspec.msgpack.encode(value))
 
 
-def _kept(record: SecurityRecord) -> int:
+def _stored_size(record: SecurityRecord) -> int:
     match record:
         case CredentialChanged(credential=None) | QuotaChanged(value=None) | AclChanged(removed=True):
             return 0
-    return size_of(record)
+    return encoded_size(record)
 
 
-def _put(tables: dict[K, dict[str, V]], outer: K, inner: str, value: V | None) -> None:
+def _set_nested(tables: dict[K, dict[str, V]], outer: K, inner: str, value: V | None) -> None:
     table = tables.setdefault(outer, {})
     if value is None:
         table.pop(inner, None)

@@ -14,8 +14,8 @@ from logeion.wire.errors import KafkaError, RequestTimedOutError
 
 from .. import messages as m
 from ..component import handles
-from ..gateway.core.lane_errors import MIRROR, as_kafka
-from ..gateway.core.requests import Deadline, until_applied
+from ..gateway.core.lane_errors import MIRROR, to_kafka_error
+from ..gateway.core.requests import Deadline, wait_until_applied
 from ..lanes.lane import Lane, LaneError
 from ..node.monitor.peers import Peers
 from ..runtime.cluster.cluster_view import ClusterView
@@ -39,42 +39,46 @@ class MirrorShell(Shell):
             self.system, spec.node, spec.run_dir, alone=not config.cluster.voters, image=lambda: cluster.image
         )
         self.mirrors: Mirrors = Mirrors(cluster, peers)
-        self._metadata = cluster.follow(spec.run_dir, self._on_applied)
+        self._metadata = cluster.follow_metadata(spec.run_dir, self._on_metadata_applied)
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the state of each mirror")
-        self.mirrors.follow()
+        self.mirrors.on_metadata_changed()
         self.listen(m.MIRROR)
 
-    def _on_applied(self, message: m.Committed) -> None:
+    def _on_metadata_applied(self, message: m.Committed) -> None:
         if self.serves:
-            self.mirrors.follow()
+            self.mirrors.on_metadata_changed()
 
     @handles(m.DescribeMirror, m.PreparePromotion)
-    async def on_question(self, lane: Lane, request: int, message: m.DescribeMirror | m.PreparePromotion) -> m.Message:
+    async def on_request(self, lane: Lane, request: int, message: m.DescribeMirror | m.PreparePromotion) -> m.Message:
         try:
-            return await self._answer(message)
+            return await self._handle_request(message)
         except KafkaError as error:
             return m.Refused(code=error.code, reason=str(error))
 
-    async def _answer(self, message: m.DescribeMirror | m.PreparePromotion) -> m.Message:
+    async def _handle_request(self, message: m.DescribeMirror | m.PreparePromotion) -> m.Message:
         if len(self.tasks) > QUESTIONS_MAX:
             raise RequestTimedOutError(f"{self.spec.actor} is busy with other questions")
-        await until_applied(self._cluster, message.applied, Deadline(REPORT_S))
+        await wait_until_applied(self._cluster, message.applied, Deadline(REPORT_S))
         if isinstance(message, m.PreparePromotion):
-            return await self._prepare(message)
+            return await self._prepare_promotion(message)
         if message.own:
-            return m.MirrorDescribed(description=self.mirrors.named(message.name).report())
+            return m.MirrorDescribed(
+                description=self.mirrors.get_running_mirror(message.name).describe_local_progress()
+            )
         return m.MirrorDescribed(description=await self.mirrors.describe(message.name))
 
-    async def _prepare(self, message: m.PreparePromotion) -> m.PromotionPrepared:
+    async def _prepare_promotion(self, message: m.PreparePromotion) -> m.PromotionPrepared:
         deadline, node = Deadline(message.timeout_ms / 1000), shares.syncing_node(self._cluster.image)
         if message.force:
-            return await promotion.forced(self.mirrors, message.name, deadline)
+            return await promotion.prepare_forced_promotion(self.mirrors, message.name, deadline)
         if node is None or node == self.spec.node:
             return await promotion.Orderly(self.mirrors, message.name, deadline).prepare()
         # That node first gets our metadata, so two nodes cannot pass the question back and forth.
         passed = replace(message, applied=self._cluster.applied)
         try:
-            return await self.mirrors.peers.ask(node, m.MIRROR, passed, m.PromotionPrepared, deadline.left + REPORT_S)
+            return await self.mirrors.peers.request(
+                node, m.MIRROR, passed, m.PromotionPrepared, deadline.remaining_s + REPORT_S
+            )
         except LaneError as error:
-            raise as_kafka(error, MIRROR) from error
+            raise to_kafka_error(error, MIRROR) from error

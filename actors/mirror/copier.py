@@ -2,7 +2,7 @@
 
 One task reads the logs here, one follows the source's metadata, and one fetches from each broker of the source. That
 one appends an answer while it fetches the next, so it holds at most two answers. A task without work waits for
-``_wake``, or for the time of its next retry.
+``_wake_tasks``, or for the time of its next retry.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
 from typing import NamedTuple, cast
 
-from logeion.client.admin.copies import copy_records, error_of
-from logeion.client.errors import ConnectError, refusal, said
+from logeion.client.admin.copies import copy_records, partition_error
+from logeion.client.errors import ConnectError, error_from_code, said
 from logeion.client.net.cluster import METADATA, Cluster
 from logeion.wire import apis, errors
 from logeion.wire.fields import ZERO_UUID
@@ -50,7 +50,7 @@ class Append(NamedTuple):
 class Copier:
     """``assign`` and ``bytes_per_s`` (0 or None: no limit) may change while it runs.
 
-    ``on_news`` is called when ``unstored`` has something.
+    ``on_news`` is called when ``unsaved_states`` has something.
     """
 
     def __init__(
@@ -85,21 +85,21 @@ class Copier:
                 self._copies[key].assigned = assigned
             else:
                 self._copies[key] = Copy(assigned, self._created_ms)
-        self._wake()
+        self._wake_tasks()
 
-    def unstored(self) -> list[MirrorStop]:
+    def unsaved_states(self) -> list[MirrorStop]:
         """The stops and the progress that the metadata log lacks."""
-        return [record for copy in self._copies.values() if (record := copy.unstored())]
+        return [record for copy in self._copies.values() if (record := copy.unsaved_state())]
 
-    def _wake(self) -> None:
+    def _wake_tasks(self) -> None:
         """Lets each task look for work."""
         self._woken.set()
         self._woken = asyncio.Event()
-        if any(copy.unstored() for copy in self._copies.values()):
+        if any(copy.unsaved_state() for copy in self._copies.values()):
             self._on_news()
 
-    async def _rest(self, times: Iterable[float] = ()) -> None:
-        """Waits for ``_wake``, at most until the first of these times."""
+    async def _wait_for_work(self, times: Iterable[float] = ()) -> None:
+        """Waits for ``_wake_tasks``, at most until the first of these times."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(min(times, default=None)):
                 await self._woken.wait()
@@ -110,7 +110,7 @@ class Copier:
 
     async def run(self) -> None:
         """Copies until it is cancelled. The errors of both clusters are retried, and shown in ``status``."""
-        for work in (self._read_logs, self._follow_metadata, self._start_fetchers):
+        for work in (self._read_target_logs, self._follow_metadata, self._start_fetchers):
             self._job.start(work)
         await self._job.wait()
 
@@ -120,29 +120,33 @@ class Copier:
                 if copy.leader >= 0 and copy.leader not in self._fetchers and copy.step is not Step.STOPPED:
                     self._fetchers.add(copy.leader)
                     self._job.start(self._copy_from, copy.leader)
-            await self._rest()
+            await self._wait_for_work()
 
-    def _at(self, *steps: Step, broker: int | None = None) -> list[Copy]:
+    def _copies_at_step(self, *steps: Step, broker: int | None = None) -> list[Copy]:
         copies = self._copies.values()
-        return [copy for copy in copies if copy.step in steps and broker in (None, copy.leader) and not copy.is_held]
+        return [
+            copy
+            for copy in copies
+            if copy.step in steps and broker in (None, copy.leader) and not copy.waits_for_saved_state
+        ]
 
-    def _due(self, *steps: Step, broker: int | None = None) -> list[Copy]:
+    def _due_copies(self, *steps: Step, broker: int | None = None) -> list[Copy]:
         now = self._now()
-        return [copy for copy in self._at(*steps, broker=broker) if copy.due_at <= now]
+        return [copy for copy in self._copies_at_step(*steps, broker=broker) if copy.due_at <= now]
 
-    async def _read_logs(self) -> None:
+    async def _read_target_logs(self) -> None:
         while True:
-            while not self._due(Step.END, Step.TAIL):
-                await self._rest(copy.due_at for copy in self._at(Step.END, Step.TAIL))
+            while not self._due_copies(Step.END, Step.TAIL):
+                await self._wait_for_work(copy.due_at for copy in self._copies_at_step(Step.END, Step.TAIL))
             for step, read in ((Step.END, self._read_ends), (Step.TAIL, self._read_tails)):
-                if copies := self._due(step):
+                if copies := self._due_copies(step):
                     try:
                         await read(copies)
                     except errors.LogeionError as error:
                         for copy in copies:
-                            copy.target_failed(str(error), self._now())
-            self._wake()
-            await asyncio.sleep(LINGER_S if self._due(Step.TAIL) else GATHER_S)
+                            copy.on_target_failed(str(error), self._now())
+            self._wake_tasks()
+            await asyncio.sleep(LINGER_S if self._due_copies(Step.TAIL) else GATHER_S)
 
     async def _read_ends(self, copies: list[Copy]) -> None:
         if self._node not in self._target.metadata.brokers:
@@ -150,24 +154,24 @@ class Copier:
         asked = [apis.PartitionCopy(copy.assigned.topic_id, copy.assigned.partition) for copy in copies]
         asked_ms = self._now_ms()
         for copy, result in zip(copies, await self._copy_records(asked, self._own_purpose), strict=True):
-            if error := error_of(result):
-                copy.target_failed(str(error), self._now())
+            if error := partition_error(result):
+                copy.on_target_failed(str(error), self._now())
             elif copy.step is Step.END:
-                copy.found_end(result, asked_ms)
+                copy.on_target_end(result, asked_ms)
 
     async def _read_tails(self, copies: list[Copy]) -> None:
-        def row(copy: Copy) -> apis.FetchPartition:
+        def make_fetch_partition(copy: Copy) -> apis.FetchPartition:
             return apis.FetchPartition(copy.assigned.partition, -1, copy.tail_offset, partition_max_bytes=FETCH_BYTES)
 
-        rows = [(copy, copy.assigned.topic_id, row(copy)) for copy in copies]
+        rows = [(copy, copy.assigned.topic_id, make_fetch_partition(copy)) for copy in copies]
         for copy, data in await _fetch(self._target, self._node, self._own_purpose, rows, FETCH_BYTES):
             try:
                 if data.error_code:
-                    raise refusal(data.error_code, "read the copy's last batch")
+                    raise error_from_code(data.error_code, "read the copy's last batch")
                 if copy.step is Step.TAIL:
-                    copy.found_tail(_records(data))
+                    copy.on_target_tail(_records_view(data))
             except errors.KafkaError as error:
-                copy.target_failed(str(error), self._now())
+                copy.on_target_failed(str(error), self._now())
 
     async def _copy_records(self, copies: list[apis.PartitionCopy], purpose: str) -> list[apis.PartitionCopied]:
         return await copy_records(self._target, self._node, self._mirror, copies, timeout_s=APPEND_S, purpose=purpose)
@@ -182,46 +186,50 @@ class Copier:
             else:
                 copies = [copy for copy in copies if copy.leader < 0]
             if due := [copy for copy in copies if copy.due_at <= now]:
-                await self._locate(due)
-                self._wake()
+                await self._find_source_leaders(due)
+                self._wake_tasks()
                 await asyncio.sleep(GATHER_S)
             else:
-                await self._rest([all_at, *(copy.due_at for copy in copies)])
+                await self._wait_for_work([all_at, *(copy.due_at for copy in copies)])
 
-    async def _locate(self, copies: list[Copy]) -> None:
+    async def _find_source_leaders(self, copies: list[Copy]) -> None:
         metadata, began = self._source.metadata, self._now()
         try:
             await self._source.refresh({copy.assigned.topic for copy in copies})
         except errors.LogeionError as error:
             for copy in copies:
                 if copy.leader < 0:
-                    copy.source_failed(source_error(error), self._now(), began)
+                    copy.on_source_failed(format_source_error(error), self._now(), began)
             return
         for copy in copies:
             try:
-                copy.check_topic(metadata.topic(copy.assigned.topic).topic_id)
-                copy.located(*metadata.leading(copy.assigned.topic, copy.assigned.partition)[:2])
+                copy.check_source_topic_id(metadata.topic(copy.assigned.topic).topic_id)
+                copy.on_source_leader(
+                    *metadata.leader_epoch_and_topic_id(copy.assigned.topic, copy.assigned.partition)[:2]
+                )
             except errors.KafkaError as error:
                 # The metadata raises the same object each time, whose traceback would grow.
-                copy.source_failed(str(error.with_traceback(None)), self._now())
+                copy.on_source_failed(str(error.with_traceback(None)), self._now())
 
     async def _copy_from(self, broker: int) -> None:
         purpose = f"{self._own_purpose} from {broker}"
         appending = self._job.start(self._append, [], purpose)
         try:
             while any(copy.leader == broker and copy.step is not Step.STOPPED for copy in self._copies.values()):
-                await self._keep_rate()
+                await self._throttle()
                 appends: list[Append] = []
-                if bounds := self._due(Step.BOUNDS, broker=broker):
+                if bounds := self._due_copies(Step.BOUNDS, broker=broker):
                     appends = await self._read_bounds(broker, purpose, bounds)
                 # A request must not name a partition twice, so a deletion goes alone.
-                if copies := [] if appends else self._due(Step.FETCH, broker=broker):
+                if copies := [] if appends else self._due_copies(Step.FETCH, broker=broker):
                     appends = await self._read_batches(broker, purpose, copies)
                 if appends:
                     await appending
                     appending = self._job.start(self._append, appends, purpose)
                 if not bounds and not copies:
-                    await self._rest(copy.due_at for copy in self._at(Step.BOUNDS, Step.FETCH, broker=broker))
+                    await self._wait_for_work(
+                        copy.due_at for copy in self._copies_at_step(Step.BOUNDS, Step.FETCH, broker=broker)
+                    )
                 elif sum(len(append.request.records) for append in appends) < SMALL_BYTES:
                     await asyncio.sleep(LINGER_S)
             await appending
@@ -229,9 +237,9 @@ class Copier:
             self._source.release(purpose)
             self._target.release(purpose)
         self._fetchers.remove(broker)
-        self._wake()
+        self._wake_tasks()
 
-    async def _keep_rate(self) -> None:
+    async def _throttle(self) -> None:
         """Waits until the limit allows all that was fetched."""
         while True:
             now, rate = self._now(), self.bytes_per_s
@@ -242,33 +250,33 @@ class Copier:
             await asyncio.sleep(min(self._debt_bytes / rate, BURST_S))
 
     @contextlib.contextmanager
-    def _asking(self, copies: list[Copy]) -> Iterator[Callable[[Copy, int], bool]]:
+    def _handle_source_errors(self, copies: list[Copy]) -> Iterator[Callable[[Copy, int], bool]]:
         """Handles the failures of a request to the source. Gives a check of a partition's answer, by its error code."""
         turns, began = {copy: copy.turn for copy in copies}, self._now()
 
-        def counts(copy: Copy, code: int) -> bool:
+        def check_partition_response(copy: Copy, code: int) -> bool:
             if copy.turn != turns[copy]:
                 return False
             if code == errors.OffsetOutOfRangeError.code:
-                copy.out_of_range()
+                copy.on_offset_out_of_range()
             elif code:
                 if code == errors.UnknownLeaderEpochError.code:
                     # A source that was restored has older epochs, which the known metadata would never accept.
                     self._source.metadata.topics.pop(copy.assigned.topic, None)
-                copy.source_failed(str(refusal(code, f"read {copy.assigned.topic}")), self._now())
+                copy.on_source_failed(str(error_from_code(code, f"read {copy.assigned.topic}")), self._now())
             return not code
 
         try:
-            yield counts
+            yield check_partition_response
         except errors.LogeionError as error:
             for copy in copies:
                 if copy.turn == turns[copy]:
-                    copy.source_failed(source_error(error), self._now(), began)
-        if any(copy.turn != turn or copy.unstored() for copy, turn in turns.items()):
-            self._wake()
+                    copy.on_source_failed(format_source_error(error), self._now(), began)
+        if any(copy.turn != turn or copy.unsaved_state() for copy, turn in turns.items()):
+            self._wake_tasks()
 
     async def _read_bounds(self, broker: int, purpose: str, copies: list[Copy]) -> list[Append]:
-        async def offsets(timestamp: int) -> dict[Copy, int]:
+        async def fetch_offsets(timestamp: int) -> dict[Copy, int]:
             topics: dict[str, list[apis.ListOffsetsPartition]] = {}
             for (name, index), copy in by_name.items():
                 topics.setdefault(name, []).append(apis.ListOffsetsPartition(index, copy.epoch, timestamp))
@@ -285,10 +293,10 @@ class Copier:
 
         by_name = {(copy.assigned.topic, copy.assigned.partition): copy for copy in copies}
         deletions = []
-        with self._asking(copies) as counts:
-            starts = await offsets(EARLIEST)
-            for copy, end in (await offsets(LATEST)).items():
-                if copy in starts and (request := copy.bounded(starts[copy], end)):
+        with self._handle_source_errors(copies) as counts:
+            starts = await fetch_offsets(EARLIEST)
+            for copy, end in (await fetch_offsets(LATEST)).items():
+                if copy in starts and (request := copy.on_source_bounds(starts[copy], end)):
                     deletions.append(Append(copy, copy.generation, request))
                     where = f"mirror {self._mirror}: {copy.assigned.topic}-{copy.assigned.partition}"
                     skipped = f"offsets {copy.position} to {starts[copy] - 1}"
@@ -298,22 +306,24 @@ class Copier:
         return deletions
 
     async def _read_batches(self, broker: int, purpose: str, copies: list[Copy]) -> list[Append]:
-        def row(copy: Copy) -> apis.FetchPartition:
+        def make_fetch_partition(copy: Copy) -> apis.FetchPartition:
             return apis.FetchPartition(copy.assigned.partition, copy.epoch, copy.fetch_offset, partition_max_bytes=size)
 
         in_all = min(int(self.bytes_per_s * BURST_S), ALL_FETCHES_BYTES) if self.bytes_per_s else ALL_FETCHES_BYTES
         size = max(min(in_all // len(self._fetchers), FETCH_BYTES), 1)
-        rows = [(copy, copy.assigned.source_id, row(copy)) for copy in copies]
+        rows = [(copy, copy.assigned.source_id, make_fetch_partition(copy)) for copy in copies]
         appends, asked_ms = [], self._now_ms()
-        with self._asking(copies) as counts:
+        with self._handle_source_errors(copies) as counts:
             answers = await _fetch(self._source, broker, purpose, rows, size)
             now_ms = self._now_ms()
             for copy, data in answers:
-                records, key = _records(data), (copy.assigned.topic_id, copy.assigned.partition)
+                records, key = _records_view(data), (copy.assigned.topic_id, copy.assigned.partition)
                 self._debt_bytes += len(records)
                 if self._copies.get(key) is not copy or not counts(copy, data.error_code):
                     continue
-                if request := copy.fetched(records, data.log_start_offset, data.high_watermark, asked_ms, now_ms):
+                if request := copy.on_fetch_response(
+                    records, data.log_start_offset, data.high_watermark, asked_ms, now_ms
+                ):
                     appends.append(Append(copy, copy.generation, request))
                     self._copies[key] = self._copies.pop(key)
         return appends
@@ -325,7 +335,7 @@ class Copier:
         outcomes: list[int | str]
         try:
             outcomes = [
-                result.end if result.matched else _failure(result)
+                result.end if result.matched else _format_append_error(result)
                 for result in await self._copy_records([append.request for append in appends], purpose)
             ]
         except errors.LogeionError as error:
@@ -334,14 +344,14 @@ class Copier:
             if generation != copy.generation:
                 continue
             if isinstance(outcome, int):
-                copy.appended(outcome)
+                copy.on_appended(outcome)
             else:
-                copy.target_failed(outcome, self._now(), began)
-        if any(generation != copy.generation or copy.unstored() for copy, generation, _ in appends):
-            self._wake()
+                copy.on_target_failed(outcome, self._now(), began)
+        if any(generation != copy.generation or copy.unsaved_state() for copy, generation, _ in appends):
+            self._wake_tasks()
 
 
-def source_error(error: errors.LogeionError) -> str:
+def format_source_error(error: errors.LogeionError) -> str:
     """The client's own advice for a broker that it cannot reach is about this cluster. That about TLS holds."""
     if isinstance(error, ConnectError) and not any(word in error.hint for word in ("TLS", "ssl_cafile")):
         return f"{said(error)}; check that this broker runs, and that all nodes here reach this address"
@@ -358,9 +368,11 @@ async def _fetch(
     by_id = all(topic.topic_id != ZERO_UUID for topic in topics)
     answer = cast(apis.FetchResponse, await cluster.call(FETCH, request, node=node, purpose=purpose, by_id=by_id))
     if answer.error_code:
-        raise refusal(answer.error_code, f"fetch from broker {node}")
-    if by_name := {topic.topic for topic in answer.responses if topic.topic and any(map(_records, topic.partitions))}:
-        await _check_ids(cluster, node, purpose, [topic for topic in topics if topic.topic in by_name])
+        raise error_from_code(answer.error_code, f"fetch from broker {node}")
+    if by_name := {
+        topic.topic for topic in answer.responses if topic.topic and any(map(_records_view, topic.partitions))
+    }:
+        await _check_topic_ids(cluster, node, purpose, [topic for topic in topics if topic.topic in by_name])
     names = {topic.topic_id: topic.topic for topic in topics}
     asked = {(copy.assigned.topic, row.partition): copy for copy, _, row in rows}
     return [
@@ -371,7 +383,7 @@ async def _fetch(
     ]
 
 
-async def _check_ids(cluster: Cluster, node: int, purpose: str, topics: list[apis.FetchTopic]) -> None:
+async def _check_topic_ids(cluster: Cluster, node: int, purpose: str, topics: list[apis.FetchTopic]) -> None:
     """An older broker fetches by name, so its answer may be from a recreated topic. Raises LogeionError."""
     if ids := {topic.topic: topic.topic_id for topic in topics if topic.topic_id != ZERO_UUID}:
         named = [apis.MetadataRequestTopic(name=name) for name in ids]
@@ -379,15 +391,15 @@ async def _check_ids(cluster: Cluster, node: int, purpose: str, topics: list[api
         answer = cast(apis.MetadataResponse, await cluster.call(METADATA, request, node=node, purpose=purpose))
         for topic in answer.topics:
             if topic.error_code or topic.topic_id not in (ZERO_UUID, ids.get(topic.name or "")):
-                raise refusal(topic.error_code or errors.UnknownTopicIdError.code, f"read {topic.name}")
+                raise error_from_code(topic.error_code or errors.UnknownTopicIdError.code, f"read {topic.name}")
 
 
-def _failure(result: apis.PartitionCopied) -> str:
-    error = error_of(result)
+def _format_append_error(result: apis.PartitionCopied) -> str:
+    error = partition_error(result)
     if isinstance(error, errors.CorruptMessageError | errors.InvalidRecordError):
         return f"a batch of the source is refused ({error}); check the log of the source's leader"
     return str(error or "another node has appended to the copy")
 
 
-def _records(data: apis.PartitionData) -> memoryview:
+def _records_view(data: apis.PartitionData) -> memoryview:
     return memoryview(cast("bytes | None", data.records) or b"")

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Collection
 
 from logeion.client.consumer.consumer import list_offsets
 from logeion.client.net.cluster import Cluster
-from logeion.client.positions import by_topic
+from logeion.client.positions import partitions_by_topic
 from logeion.wire.errors import LogeionError
 
 EARLIEST, LATEST = -2, -1
@@ -16,12 +16,12 @@ EARLIEST, LATEST = -2, -1
 Place = tuple[str, int]
 
 
-async def ask_leaders(
+async def query_leaders(
     cluster: Cluster, places: Collection[Place], ask: Callable[[int, list[Place]], Awaitable[None]], within_s: float
 ) -> None:
     """Call ``ask`` once for each leader, with its partitions. Errors and late answers are dropped."""
 
-    async def attempt(node: int, led: list[Place]) -> None:
+    async def try_leader(node: int, led: list[Place]) -> None:
         with contextlib.suppress(LogeionError):
             await ask(node, led)
 
@@ -34,18 +34,18 @@ async def ask_leaders(
             for place in places:
                 with contextlib.suppress(LogeionError):
                     by_leader.setdefault(cluster.metadata.leader(*place), []).append(place)
-            await asyncio.gather(*(attempt(node, led) for node, led in by_leader.items()))
+            await asyncio.gather(*(try_leader(node, led) for node, led in by_leader.items()))
 
 
-async def ends_of(
+async def fetch_end_offsets(
     cluster: Cluster, places: Collection[Place], within_s: float, *, stable: bool = False, at: int = LATEST
 ) -> dict[Place, int]:
     """The high watermarks that are told in time, or the last ``stable`` offsets. ``at`` may ask for the starts."""
     ends: dict[Place, int] = {}
 
-    async def ask(node: int, led: list[Place]) -> None:
-        rows = await list_offsets(cluster, node, by_topic(led), at, isolation=int(stable))
+    async def query_leader(node: int, led: list[Place]) -> None:
+        rows = await list_offsets(cluster, node, partitions_by_topic(led), at, isolation=int(stable))
         ends.update((place, row.offset) for place, row in rows.items() if not row.error_code and row.offset >= 0)
 
-    await ask_leaders(cluster, places, ask, within_s)
+    await query_leaders(cluster, places, query_leader, within_s)
     return ends

@@ -18,7 +18,7 @@ from logeion.wire.mirrors import PAUSED, RUNNING, MirrorDescription, PartitionSt
 
 from .. import messages as m
 from ..component import Component
-from ..gateway.core.requests import Deadline, ask_applied
+from ..gateway.core.requests import Deadline, commit_and_wait_applied
 from ..kinds import MIRROR_JOB
 from ..metadata.features import MIRROR_OPTIONS, all_support
 from ..metadata.mirrors import CopyProgress, MirrorChanged, MirrorStop
@@ -27,8 +27,8 @@ from ..node.monitor.peers import Peers
 from ..restarts import Restarts
 from ..runtime.cluster.cluster_view import ClusterView
 from . import shares, starts
-from .copier import Copier, source_error
-from .ends import Place, ends_of
+from .copier import Copier, format_source_error
+from .ends import Place, fetch_end_offsets
 from .job import Job
 from .memory import Memory
 from .sync import Sync
@@ -52,7 +52,7 @@ class PinnedMetadata(Metadata):
         super().__init__()
         self._pinned, self._own = pinned, own
 
-    def apply(self, response: MetadataResponse, *, everything: bool) -> None:
+    def apply_response(self, response: MetadataResponse, *, everything: bool) -> None:
         if response.cluster_id == self._own:
             raise ConfigError("the source's address leads to this cluster itself: correct the address")
         if self._pinned and response.cluster_id and response.cluster_id != self._pinned:
@@ -60,7 +60,7 @@ class PinnedMetadata(Metadata):
                 f"the source's address leads to cluster {response.cluster_id}, but this mirror copies {self._pinned}: "
                 "correct the address, or promote the mirror with --force"
             )
-        super().apply(response, everything=everything)
+        super().apply_response(response, everything=everything)
 
 
 class LocalMirror(Component):
@@ -83,9 +83,9 @@ class LocalMirror(Component):
         self._syncs = False
         self._has_resting, self._has_news = asyncio.Event(), asyncio.Event()
 
-    def fits(self, stored: MirrorChanged | None) -> bool:
+    def is_compatible_with(self, stored: MirrorChanged | None) -> bool:
         """Whether this object can go on with the mirror as it is stored now."""
-        return stored is not None and _fixed_part(stored) == _fixed_part(self.stored)
+        return stored is not None and _immutable_fields(stored) == _immutable_fields(self.stored)
 
     @cached_property
     def source(self) -> Cluster:
@@ -110,16 +110,16 @@ class LocalMirror(Component):
             self.stored.definition,
             self.source,
             self.target,
-            active=lambda: self.fits(self._cluster.image.mirrors.get(self.name)),
-            stopped=lambda: shares.stopped(self._cluster.image),
+            active=lambda: self.is_compatible_with(self._cluster.image.mirrors.get(self.name)),
+            stopped=lambda: shares.stopped_partitions(self._cluster.image),
             confirm=lambda: self._cluster.confirmation.confirm(REQUEST_S),
-            promoted=lambda: shares.promoted(self._cluster.image),
+            promoted=lambda: shares.promoted_topics(self._cluster.image),
             memory=self._memory,
         )
 
-    def report(self) -> MirrorDescription:
+    def describe_local_progress(self) -> MirrorDescription:
         """This node's part of the mirror's description."""
-        self._follow()
+        self._update_assignment()
         rows = self._copier.status() if self._copier else []
         for topic, number in self._resting:
             end, source_end = (ends.get((topic, number), -1) for ends in (self._ends, self._source_ends))
@@ -129,26 +129,34 @@ class LocalMirror(Component):
             state=self.stored.state,
             partitions=rows,
             problems=[*self._failures.values(), *(self.sync.problems if self._syncs else ())],
-            notes=[*starts.skipped(self._cluster.image, self.name), *self.sync.notes] if self._syncs else [],
+            notes=[*starts.describe_skipped_offsets(self._cluster.image, self.name), *self.sync.notes]
+            if self._syncs
+            else [],
         )
 
     async def run(self) -> None:
         """Work until cancelled."""
-        jobs = {"follow the metadata": self._keep_following, "read the ends": self._watch_ends}
+        jobs = {"follow the metadata": self._follow_metadata_once, "read the ends": self._poll_end_offsets}
         if self.stored.state == RUNNING:
-            jobs |= {"copy records": self._copy, "store stops": self._store_stops, "copy topics and groups": self._sync}
+            jobs |= {
+                "copy records": self._run_copier,
+                "store stops": self._save_copy_states,
+                "copy topics and groups": self._run_sync_when_chosen,
+            }
         try:
-            await asyncio.gather(*(self._keep(what, job) for what, job in jobs.items()), return_exceptions=True)
+            await asyncio.gather(
+                *(self._run_with_restarts(what, job) for what, job in jobs.items()), return_exceptions=True
+            )
         finally:
             for cluster in self._opened:
                 await cluster.close()
 
-    async def _keep(self, what: str, job: Callable[[], Awaitable[None]]) -> None:
+    async def _run_with_restarts(self, what: str, job: Callable[[], Awaitable[None]]) -> None:
         """Repeat the job. Whatever one source answers, the process must go on for the other mirrors."""
         restarts = Restarts(MIRROR_JOB)
         while True:
             # A failure stays visible until the job has run for a while, so that an alert sees one that repeats.
-            recovered = self.after(RECOVERED_S, self._failures.pop, what, "")
+            recovered = self.call_later(RECOVERED_S, self._failures.pop, what, "")
             try:
                 await job()
             except Exception as error:
@@ -162,23 +170,23 @@ class LocalMirror(Component):
                 continue
             finally:
                 recovered.cancel()
-            pause = restarts.exited(self.loop.time())
+            pause = restarts.on_actor_exit(self.loop.time())
             assert pause is not None, "the rule never gives up"
             await asyncio.sleep(pause)
 
-    async def _until(self, condition: Callable[[], bool]) -> None:
+    async def _wait_until(self, condition: Callable[[], bool]) -> None:
         """The condition is checked after each change of the metadata."""
         while not await self._cluster.wait_until(condition, HOUR_S):
             pass
 
-    async def _keep_following(self) -> None:
-        """One look. ``_keep`` repeats it."""
+    async def _follow_metadata_once(self) -> None:
+        """One look. ``_run_with_restarts`` repeats it."""
         cluster, version = self._cluster, self._cluster.image.version
-        self._follow()
+        self._update_assignment()
         await asyncio.sleep(FOLLOW_S)
-        await self._until(lambda: cluster.image.version != version)
+        await self._wait_until(lambda: cluster.image.version != version)
 
-    def _follow(self) -> None:
+    def _update_assignment(self) -> None:
         """Give the copier the partitions that this node leads, and their share of the limit."""
         image, node = self._cluster.image, self._cluster.node
         if self._followed == image.version or self.name not in image.mirrors:
@@ -186,7 +194,7 @@ class LocalMirror(Component):
         self._followed, self._resting = image.version, []
         copied, in_all = [], 0
         definition, stores = image.mirrors[self.name].definition, all_support(image, MIRROR_OPTIONS, 1)
-        for leader, assigned in shares.partitions(image, self.name):
+        for leader, assigned in shares.mirrored_partitions(image, self.name):
             rests = self.stored.state == PAUSED or (assigned.topic_id, assigned.partition) in image.mirror_stops
             in_all += not rests
             if leader == node and rests:
@@ -202,66 +210,66 @@ class LocalMirror(Component):
             self._copier.assign(copied)
             self._copier.bytes_per_s = definition.bytes_per_second * len(copied) / max(in_all, 1)
 
-    async def _copy(self) -> None:
+    async def _run_copier(self) -> None:
         self._copier = copier = Copier(
             self.source,
             self.target,
             mirror=self.name,
             node=self._cluster.node,
             created_ms=self.stored.created_ms,
-            now_ms=self._cluster.system.true_ms,
+            now_ms=self._cluster.system.unskewed_now_ms,
             on_news=self._has_news.set,
         )
         self._followed = -1
-        self._follow()
+        self._update_assignment()
         try:
             await copier.run()
         finally:
             self._copier = None
 
-    def _new_stops(self) -> list[MirrorStop]:
-        self._follow()
-        return self._copier.unstored() if self._copier else []
+    def _unsaved_states(self) -> list[MirrorStop]:
+        self._update_assignment()
+        return self._copier.unsaved_states() if self._copier else []
 
-    async def _store_stops(self) -> None:
+    async def _save_copy_states(self) -> None:
         cluster = self._cluster
         while True:
-            while not self._new_stops():
+            while not self._unsaved_states():
                 self._has_news.clear()
                 await self._has_news.wait()
             # A node that was cut off judges by an old end of the log. So it first learns whether it still leads.
             if await cluster.confirmation.confirm(REQUEST_S, began=cluster.loop.time()):
-                request = m.StopCopies(name=self.name, stops=self._new_stops()[:STOPS_MAX])
+                request = m.StopCopies(name=self.name, stops=self._unsaved_states()[:STOPS_MAX])
                 with contextlib.suppress(KafkaError):
-                    await ask_applied(cluster, request, m.Recorded, Deadline(REQUEST_S))
-                self._follow()
+                    await commit_and_wait_applied(cluster, request, m.Recorded, Deadline(REQUEST_S))
+                self._update_assignment()
             await asyncio.sleep(STORE_S)
 
-    async def _watch_ends(self) -> None:
+    async def _poll_end_offsets(self) -> None:
         """The lag of a paused or stopped partition goes on growing."""
         while True:
             await self._has_resting.wait()
             places = self._resting
-            self._ends = await ends_of(self.target, places, REQUEST_S)
-            self._source_ends = await ends_of(self.source, places, REQUEST_S) if places else {}
+            self._ends = await fetch_end_offsets(self.target, places, REQUEST_S)
+            self._source_ends = await fetch_end_offsets(self.source, places, REQUEST_S) if places else {}
             if self._resting:
                 await asyncio.sleep(ENDS_S)
             else:
                 self._has_resting.clear()
 
-    async def _sync(self) -> None:
+    async def _run_sync_when_chosen(self) -> None:
         """Wait until it is this node's turn, and return when the turn ends."""
         cluster = self._cluster
-        await self._until(lambda: shares.syncing_node(cluster.image) == cluster.node)
+        await self._wait_until(lambda: shares.syncing_node(cluster.image) == cluster.node)
         sync = self.sync
         try:
             await self.source.start()
         except LogeionError as error:
             # The first round would tell this only after all its retries.
-            sync.problems = [f"at the source: {source_error(error)}"]
+            sync.problems = [f"at the source: {format_source_error(error)}"]
         job = Job(self.loop)
         job.start(sync.run)
-        turn = job.start(self._until, lambda: shares.syncing_node(cluster.image) != cluster.node)
+        turn = job.start(self._wait_until, lambda: shares.syncing_node(cluster.image) != cluster.node)
         turn.add_done_callback(lambda _: job.end())
         self._syncs = True
         try:
@@ -270,5 +278,5 @@ class LocalMirror(Component):
             self._syncs = False
 
 
-def _fixed_part(stored: MirrorChanged) -> tuple[object, ...]:
+def _immutable_fields(stored: MirrorChanged) -> tuple[object, ...]:
     return stored.mirror_id, stored.state, stored.definition.source, stored.secrets

@@ -26,7 +26,7 @@ from logeion.wire.copies import COPIED_PRODUCER
 from logeion.wire.errors import CorruptMessageError
 from logeion.wire.fields import ZERO_UUID
 
-from ..backoff import pause_s
+from ..backoff import backoff_delay_s
 from ..metadata.mirrors import CopyProgress, MirrorStop
 
 WAY_OUT = "delete the topic here to copy it again, or promote the mirror with --force"
@@ -74,25 +74,25 @@ class Fingerprint(NamedTuple):
     body_crc: int
 
     @classmethod
-    def of(cls, records: memoryview, at: int, header: BatchHeader) -> Fingerprint:
+    def from_batch(cls, records: memoryview, at: int, header: BatchHeader) -> Fingerprint:
         return cls(header, zlib.crc32(records[at + HEADER_SIZE : at + header.size]))
 
     def matches(self, other: Fingerprint) -> bool:
         """Whether both can be the same batch. Either side's compaction may have rewritten it."""
         ours, theirs = self.header, other.header
-        if _identity(ours) != _identity(theirs):
+        if _batch_identity(ours) != _batch_identity(theirs):
             return False
-        if any(_is_thinned(header) or header.delete_horizon_ms is not None for header in (ours, theirs)):
+        if any(_has_offset_gaps(header) or header.delete_horizon_ms is not None for header in (ours, theirs)):
             return True
         return (self.body_crc, ours.max_timestamp) == (other.body_crc, theirs.max_timestamp)
 
 
-def _identity(header: BatchHeader) -> tuple[int, ...]:
+def _batch_identity(header: BatchHeader) -> tuple[int, ...]:
     producer = header.producer_id | COPIED_PRODUCER
     return header.base_offset, header.last_offset, producer, header.producer_epoch, header.base_sequence
 
 
-def _is_thinned(header: BatchHeader) -> bool:
+def _has_offset_gaps(header: BatchHeader) -> bool:
     return header.count <= header.last_offset_delta
 
 
@@ -131,7 +131,9 @@ class Copy:
     def status(self) -> mirrors.PartitionStatus:
         """The state is "copying" only while the source is known to continue the log here."""
         error = self._error if self._stop or self._failures else ""
-        working = mirrors.COPYING if self._compared and self._first == self._stored_first else mirrors.STARTING
+        working = (
+            mirrors.COPYING if self._compared and self._first == self._is_saved_as_first_copy else mirrors.STARTING
+        )
         return mirrors.PartitionStatus(
             topic=self.assigned.topic,
             partition=self.assigned.partition,
@@ -142,7 +144,7 @@ class Copy:
             source_start=self._told_start,
         )
 
-    def unstored(self) -> MirrorStop | None:
+    def unsaved_state(self) -> MirrorStop | None:
         """What the metadata log lacks: this copy's stop, or its progress."""
         topic_id, partition, stored = self.assigned.topic_id, self.assigned.partition, self.assigned.stored
         if self._stop:
@@ -160,13 +162,13 @@ class Copy:
         return MirrorStop(topic_id=topic_id, partition=partition, progress=progress)
 
     @property
-    def _stored_first(self) -> bool:
+    def _is_saved_as_first_copy(self) -> bool:
         return self._first if self.assigned.stored is None else self.assigned.stored.first
 
     @property
-    def is_held(self) -> bool:
+    def waits_for_saved_state(self) -> bool:
         """Whether a first copy waits until it is stored as one. Its successor could not tell that from the log."""
-        return self._first and self.position == 0 and not self._stored_first
+        return self._first and self.position == 0 and not self._is_saved_as_first_copy
 
     @property
     def _may_skip(self) -> bool:
@@ -184,48 +186,48 @@ class Copy:
         """Whether the log here has never had a record. Retention may also have left it empty."""
         return self._empty and (self._start == 0 or self.position == self._begun_at)
 
-    def found_end(self, log: PartitionCopied, asked_ms: int = 0) -> None:
+    def on_target_end(self, log: PartitionCopied, asked_ms: int = 0) -> None:
         """The answer in the step END."""
         if not log.end:
             self._first, self._current_ms = True, max(self._current_ms, asked_ms)
         self.end = self.position = log.end
         self._start, self._padded_to = log.start, log.padded_to
         self._last, self._empty = None, log.padded_to >= log.end
-        self._look_below(log.end)
+        self._seek_tail_below(log.end)
 
-    def found_tail(self, records: memoryview) -> None:
+    def on_target_tail(self, records: memoryview) -> None:
         """The batches here from ``tail_offset`` on. Raises CorruptMessageError."""
         for at, header in iter_headers(records):
             if header.base_offset > self.tail_offset:
                 self.step = Step.FETCH  # compaction has removed the batch
             elif header.count:
-                self._last, self.step = Fingerprint.of(records, at, header), Step.FETCH
+                self._last, self.step = Fingerprint.from_batch(records, at, header), Step.FETCH
             else:
-                self._look_below(header.base_offset)
+                self._seek_tail_below(header.base_offset)
             return
 
-    def _look_below(self, offset: int) -> None:
+    def _seek_tail_below(self, offset: int) -> None:
         self.tail_offset = offset - 1
         self.step = Step.TAIL if offset > self._padded_to else Step.FETCH
 
-    def located(self, leader: int, epoch: int) -> None:
+    def on_source_leader(self, leader: int, epoch: int) -> None:
         """The source's metadata names this leader."""
         if (leader, epoch) != (self.leader, self.epoch):
             self.leader, self.epoch = leader, epoch
-            self._doubt()
+            self._invalidate_comparison()
 
-    def check_topic(self, source_id: str) -> None:
+    def check_source_topic_id(self, source_id: str) -> None:
         """The source's metadata names this id for the topic."""
         known = self.assigned.source_id
         if source_id != known and ZERO_UUID not in (source_id, known):
             self.stop(mirrors.RECREATED, "the source's topic was deleted and created again")
 
-    def out_of_range(self) -> None:
+    def on_offset_out_of_range(self) -> None:
         """The source may lack the offset. Only ListOffsets tells for sure: a new leader's high watermark may lag."""
-        self._doubt()
+        self._invalidate_comparison()
         self.step = Step.BOUNDS
 
-    def bounded(self, start: int, end: int) -> PartitionCopy | None:
+    def on_source_bounds(self, start: int, end: int) -> PartitionCopy | None:
         """The answer in the step BOUNDS. Returns the deletion that must come before a skip."""
         self._told_start, self.source_end = start, end
         if end < self.position:
@@ -238,10 +240,10 @@ class Copy:
             )
         else:
             self._source_start, self.step = start, Step.FETCH
-            return self._skip(start) if start > self.position else None
+            return self._skip_to_source_start(start) if start > self.position else None
         return None
 
-    def _skip(self, start: int) -> PartitionCopy | None:
+    def _skip_to_source_start(self, start: int) -> PartitionCopy | None:
         """The log is emptied first, and padded later. So no crash in between leaves a hole."""
         if self.position or not self._first:
             self._skipped = (self.position, start)
@@ -252,13 +254,15 @@ class Copy:
         self._start = self._padded_to = self.position
         return PartitionCopy(self.assigned.topic_id, self.assigned.partition, self.position, trim_to=self.position)
 
-    def fetched(self, records: memoryview, start: int, end: int, asked_ms: int, now_ms: int) -> PartitionCopy | None:
+    def on_fetch_response(
+        self, records: memoryview, start: int, end: int, asked_ms: int, now_ms: int
+    ) -> PartitionCopy | None:
         """What to append of the source's answer, which has this log start and high watermark (-1: unknown)."""
         if 0 <= end < self.position or start > self.fetch_offset:
-            self.out_of_range()
+            self.on_offset_out_of_range()
             return None
-        batches = self._readable(records)
-        if self._stop or not self._compare(records, batches, end):
+        batches = self._parse_readable_batches(records)
+        if self._stop or not self._verify_continuity(records, batches, end):
             return None
         batches = [(at, header) for at, header in batches if header.next_offset > self.position]
         if self._may_lack_deletions([header for _, header in batches], now_ms):
@@ -274,13 +278,13 @@ class Copy:
         if end >= 0:
             self._told_start, self.source_end = start, end
             self._goal = self._goal or (end, asked_ms)
-        append = self._append(records, batches, start)
+        append = self._build_append(records, batches, start)
         if self._level is None and 0 <= end <= self.position:
             self._level = end
-        self._check_goal()
+        self._check_caught_up()
         return append
 
-    def _readable(self, records: memoryview) -> list[tuple[int, BatchHeader]]:
+    def _parse_readable_batches(self, records: memoryview) -> list[tuple[int, BatchHeader]]:
         """The whole batches before the first unreadable one. Stops the copy once it has come to that one."""
         batches: list[tuple[int, BatchHeader]] = []
         fault = ""
@@ -295,7 +299,7 @@ class Copy:
             self.stop(mirrors.UNREADABLE, f"the source has {fault} at offset {self.fetch_offset}", advice)
         return batches
 
-    def _compare(self, records: memoryview, batches: list[tuple[int, BatchHeader]], end: int) -> bool:
+    def _verify_continuity(self, records: memoryview, batches: list[tuple[int, BatchHeader]], end: int) -> bool:
         """Whether the source is known to continue the log here. Stops the copy if the two differ."""
         last = self._last
         for at, header in batches:
@@ -305,7 +309,7 @@ class Copy:
                 continue
             differs = header.next_offset > self.position
             if last is not None and header.base_offset <= last.header.last_offset <= header.last_offset:
-                differs = not last.matches(Fingerprint.of(records, at, header))
+                differs = not last.matches(Fingerprint.from_batch(records, at, header))
             if differs:
                 why = f"the source's log was truncated, and has other records at offset {header.base_offset} now"
                 self.stop(mirrors.TRUNCATED, why)
@@ -328,20 +332,22 @@ class Copy:
             return False
         offset, written_ms = self.position, -1 if self._last is None else self._last.header.max_timestamp
         for header in headers:
-            gap = header.base_offset > offset or _is_thinned(header)
+            gap = header.base_offset > offset or _has_offset_gaps(header)
             if gap and now_ms - max(self._current_ms, written_ms if written_ms <= now_ms else -1) > retention_ms:
                 return True
             offset, written_ms = header.next_offset, header.max_timestamp if header.count else written_ms
         return False
 
-    def _append(self, records: memoryview, batches: list[tuple[int, BatchHeader]], start: int) -> PartitionCopy | None:
+    def _build_append(
+        self, records: memoryview, batches: list[tuple[int, BatchHeader]], start: int
+    ) -> PartitionCopy | None:
         start = max(start, self._source_start)
         if self._empty and batches and batches[0][1].base_offset < start:
-            batches = batches[:1]  # see ``_beginning``
+            batches = batches[:1]  # see ``_desired_log_start``
         # Without a batch it is unknown whether one begins below the source's start, where padding would be in its way.
         waits = self._empty and not batches and start != self.source_end
         if not waits:
-            self._trim_to = max(min(self._trim_to, start), self._beginning(start))
+            self._trim_to = max(min(self._trim_to, start), self._desired_log_start(start))
             self._inherited = False
         if not batches and (waits or self._trim_to <= self._start):
             if self.end == self.position:
@@ -357,10 +363,10 @@ class Copy:
             append.records, self.position = records[batches[0][0] : at + header.size], header.next_offset
         self.position = max(self.position, append.pad_to)
         if newest := next((batch for batch in reversed(batches) if batch[1].count), None):
-            self._last, self._empty = Fingerprint.of(records, *newest), False
+            self._last, self._empty = Fingerprint.from_batch(records, *newest), False
         return append
 
-    def _beginning(self, source_start: int) -> int:
+    def _desired_log_start(self, source_start: int) -> int:
         """Where the log here should start. By default only padding and the deleted part of the first batch go.
 
         A crash may have come between the first append and its trim. The log then has only that one batch, behind
@@ -375,44 +381,44 @@ class Copy:
         untrimmed = alone and (self._start < self._padded_to or (self._inherited and self._start == 0))
         return source_start if untrimmed and source_start < self.position else min(source_start, self._padded_to)
 
-    def appended(self, end: int) -> None:
+    def on_appended(self, end: int) -> None:
         """An append of this generation is committed."""
         self.end, self._failures = max(self.end, end), 0
-        self._check_goal()
+        self._check_caught_up()
 
-    def _check_goal(self) -> None:
+    def _check_caught_up(self) -> None:
         if self._level is not None and self.end >= self._level:
             self._first = False
         if self._goal is not None and self.end >= self._goal[0]:
             self._current_ms, self._goal = max(self._current_ms, self._goal[1]), None
 
-    def source_failed(self, error: str, now: float, asked_at: float | None = None) -> None:
+    def on_source_failed(self, error: str, now: float, asked_at: float | None = None) -> None:
         """A request to the source has failed. The copy waits for fresh metadata."""
         self.leader = -1
-        self._failed(f"at the source: {error}", now, asked_at or now)
+        self._schedule_retry(f"at the source: {error}", now, asked_at or now)
 
-    def target_failed(self, error: str, now: float, asked_at: float | None = None) -> None:
+    def on_target_failed(self, error: str, now: float, asked_at: float | None = None) -> None:
         """A request to this cluster has failed, so it is unknown where the log ends."""
         self.generation += 1
         if not self._stop:
             self.step = Step.END
-        self._failed(f"in this cluster: {error}", now, asked_at or now)
+        self._schedule_retry(f"in this cluster: {error}", now, asked_at or now)
 
-    def _failed(self, error: str, now: float, asked_at: float) -> None:
+    def _schedule_retry(self, error: str, now: float, asked_at: float) -> None:
         if not self._stop:
-            self._doubt()
+            self._invalidate_comparison()
             if not self._failures:
                 self._failing_since = asked_at
             self._failures += 1
             self._error = error if now - self._failing_since >= SHOWN_AFTER_S else ""
-            self.due_at = now + pause_s(self._failures, RETRY_S, RETRY_MAX_S)
+            self.due_at = now + backoff_delay_s(self._failures, RETRY_S, RETRY_MAX_S)
 
-    def _doubt(self) -> None:
+    def _invalidate_comparison(self) -> None:
         self.turn += 1
         self._compared, self._source_start = False, 0
 
     def stop(self, state: str, reason: str, advice: str = WAY_OUT) -> None:
         """Ends the copy. The log here stays as it is."""
         if not self._stop:
-            self._doubt()
+            self._invalidate_comparison()
             self.step, self._stop, self._error = Step.STOPPED, state, f"{reason}; {advice}"

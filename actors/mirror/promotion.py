@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from logeion.client.admin.transactions import producers_at
+from logeion.client.admin.transactions import describe_producers_on_broker
 from logeion.client.net.cluster import Cluster
 from logeion.wire import mirrors
 from logeion.wire.copies import COPIED_PRODUCER
@@ -21,9 +21,9 @@ from logeion.wire.errors import LogeionError, PolicyViolationError
 from logeion.wire.mirrors import OpenTransaction, PartitionStatus, PromotionReport
 
 from .. import messages as m
-from ..gateway.core.requests import Deadline, ask_applied
+from ..gateway.core.requests import Deadline, commit_and_wait_applied
 from . import shares, starts
-from .ends import Place, ask_leaders, ends_of
+from .ends import Place, fetch_end_offsets, query_leaders
 from .service import Mirrors
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -48,129 +48,141 @@ class Orderly:
     """One check that all is copied. It runs on the syncing node, so that no older round overwrites its last one."""
 
     def __init__(self, service: Mirrors, name: str, deadline: Deadline) -> None:
-        self._service, self._mirror, self._deadline = service, service.named(name), deadline
+        self._service, self._mirror, self._deadline = service, service.get_running_mirror(name), deadline
 
     async def prepare(self) -> m.PromotionPrepared:
         """Raises ``PolicyViolationError``, which clients do not retry. The mirror then goes on as before."""
         name = self._mirror.name
         try:
-            async with asyncio.timeout(self._deadline.left):
-                return await self._check()
+            async with asyncio.timeout(self._deadline.remaining_s):
+                return await self._check_fully_copied()
         except _NotReady as error:
             reason = str(error)
         except TimeoutError:
             reason = f"the check took too long; allow more time with --timeout, or if the source is lost, {FORCE}"
         except (LogeionError, OSError) as error:
             reason = f"the check failed: {error}; if the source is lost, {FORCE}"
-        if not self._service.runs(self._mirror):
+        if not self._service.is_running(self._mirror):
             raise PolicyViolationError(f"mirror {name} {CHANGED}")
         raise PolicyViolationError(f"mirror {name} is not promoted: {reason}")
 
-    async def _check(self) -> m.PromotionPrepared:
+    async def _check_fully_copied(self) -> m.PromotionPrepared:
         mirror, cluster = self._mirror, self._service.cluster
         if mirror.stored.state == mirrors.PAUSED:
             raise _NotReady(f"it is paused; resume it, or {FORCE}")
         await mirror.source.start()
-        await mirror.sync.once(groups=False)
+        await mirror.sync.run_round(groups=False)
         await cluster.confirmation.catch_up()
-        places = [_place(row) for row in await self._progress()]
-        ends = await self._ends(mirror.source, places)
-        quiet, patience = Deadline(QUIET_S), Deadline(self._deadline.left / 2)
+        places = [_topic_partition(row) for row in await self._fetch_progress()]
+        ends = await self._fetch_all_end_offsets(mirror.source, places)
+        quiet, patience = Deadline(QUIET_S), Deadline(self._deadline.remaining_s / 2)
         while True:
-            await self._check_still(ends)
-            behind = _behind(await self._progress(), ends)
-            if not behind and not quiet.left:
+            await self._check_source_idle(ends)
+            behind = _describe_lagging(await self._fetch_progress(), ends)
+            if not behind and not quiet.remaining_s:
                 break
-            if behind and not patience.left:
-                raise _NotReady(f"not all is copied: {_some(behind)}; try again later, or {FORCE}")
+            if behind and not patience.remaining_s:
+                raise _NotReady(f"not all is copied: {_join_truncated(behind)}; try again later, or {FORCE}")
             await asyncio.sleep(AGAIN_S)
-        await self._check_stable(
+        await self._check_no_open_transactions(
             mirror.source, ends, "at the source", "let its producer end it, or wait for its timeout"
         )
-        await self._check_stable(mirror.target, ends, "only in the copy", "--force aborts it")
-        await mirror.sync.once(final=True)
+        await self._check_no_open_transactions(mirror.target, ends, "only in the copy", "--force aborts it")
+        await mirror.sync.run_round(final=True)
         problems, notes = (
             list(mirror.sync.problems),
-            [*mirror.sync.notes, *shares.left_out(cluster.image, mirror.stored)],
+            [*mirror.sync.notes, *shares.unselected_copy_notes(cluster.image, mirror.stored)],
         )
         if problems:
-            raise _NotReady(f"{_some(problems, '; ')}; correct that, or {FORCE}")
+            raise _NotReady(f"{_join_truncated(problems, '; ')}; correct that, or {FORCE}")
         if mirror.sync.reading:
             # A member that has crashed or is static stays in its group for a while. Only a commit shows that it runs.
             before = mirror.sync.reading
             await asyncio.sleep(COMMITS_S)
-            if groups := await mirror.sync.moved_since(before):
-                raise _NotReady(f"groups still commit at the source ({_some(groups)}); stop their consumers first")
-        await self._check_still(ends)
+            if groups := await mirror.sync.find_groups_moved_since(before):
+                raise _NotReady(
+                    f"groups still commit at the source ({_join_truncated(groups)}); stop their consumers first"
+                )
+        await self._check_source_idle(ends)
         # That round creates a topic anew if an operator has just deleted it here.
-        if await self._ends(mirror.target, places) != ends:
+        if await self._fetch_all_end_offsets(mirror.target, places) != ends:
             raise _NotReady("a copy has changed during the check; try again")
         rows = [
             PartitionStatus(topic=topic, partition=number, state=mirrors.PROMOTED, end=end, source_end=end)
             for (topic, number), end in sorted(ends.items())
         ]
-        notes += await starts.notes(
-            cluster.image, mirror.name, mirror.target, mirror.source, rows, self._deadline.left / 2
+        notes += await starts.build_promotion_notes(
+            cluster.image, mirror.name, mirror.target, mirror.source, rows, self._deadline.remaining_s / 2
         )
         checked = dict(Counter(row.topic for row in rows))
         report = PromotionReport(topics=list(checked), partitions=rows, notes=notes)
         return m.PromotionPrepared(report=report, mirror_id=mirror.stored.mirror_id, checked=checked)
 
-    async def _progress(self) -> list[PartitionStatus]:
+    async def _fetch_progress(self) -> list[PartitionStatus]:
         rows = (await self._service.describe(self._mirror.name)).partitions
         if stops := [row for row in rows if row.state in mirrors.STOPS]:
-            raise _NotReady(f"the copy of {_names(map(_place, stops))} has stopped: {stops[0].error}")
+            raise _NotReady(
+                f"the copy of {_format_partitions(map(_topic_partition, stops))} has stopped: {stops[0].error}"
+            )
         return rows
 
-    async def _ends(self, cluster: Cluster, places: Sequence[Place], *, stable: bool = False) -> dict[Place, int]:
+    async def _fetch_all_end_offsets(
+        self, cluster: Cluster, places: Sequence[Place], *, stable: bool = False
+    ) -> dict[Place, int]:
         """The ends of all these partitions. A change of a leader is waited for."""
         ends: dict[Place, int] = {}
-        missing, patience = places, Deadline(self._deadline.left / 3)
+        missing, patience = places, Deadline(self._deadline.remaining_s / 3)
         while True:
-            ends |= await ends_of(cluster, missing, patience.left, stable=stable)
-            if not self._service.runs(self._mirror):
+            ends |= await fetch_end_offsets(cluster, missing, patience.remaining_s, stable=stable)
+            if not self._service.is_running(self._mirror):
                 raise _NotReady(CHANGED)
             if not (missing := [place for place in missing if place not in ends]):
                 return ends
-            if not patience.left:
+            if not patience.remaining_s:
                 side = "this cluster" if cluster is self._mirror.target else "the source"
                 cause = cluster.metadata.failed.get(missing[0][0]) or "no leader answers"
-                raise _NotReady(f"{side} does not tell the end of {_names(missing)} ({cause}); try again, or {FORCE}")
+                raise _NotReady(
+                    f"{side} does not tell the end of {_format_partitions(missing)} ({cause}); try again, or {FORCE}"
+                )
             await asyncio.sleep(AGAIN_S)
 
-    async def _check_still(self, ends: dict[Place, int]) -> None:
-        now = await self._ends(self._mirror.source, list(ends))
+    async def _check_source_idle(self, ends: dict[Place, int]) -> None:
+        now = await self._fetch_all_end_offsets(self._mirror.source, list(ends))
         if moved := [place for place in ends if now[place] != ends[place]]:
-            raise _NotReady(f"the source still gets records in {_names(moved)}; stop its producers first")
+            raise _NotReady(f"the source still gets records in {_format_partitions(moved)}; stop its producers first")
 
-    async def _check_stable(self, cluster: Cluster, ends: dict[Place, int], where: str, advice: str) -> None:
-        stable = await self._ends(cluster, list(ends), stable=True)
-        if held := [f"{_name(place)} from offset {stable[place]}" for place in ends if stable[place] < ends[place]]:
-            raise _NotReady(f"a transaction is open {where}, in {_some(held)}; {advice}")
+    async def _check_no_open_transactions(
+        self, cluster: Cluster, ends: dict[Place, int], where: str, advice: str
+    ) -> None:
+        stable = await self._fetch_all_end_offsets(cluster, list(ends), stable=True)
+        if held := [
+            f"{_format_partition(place)} from offset {stable[place]}" for place in ends if stable[place] < ends[place]
+        ]:
+            raise _NotReady(f"a transaction is open {where}, in {_join_truncated(held)}; {advice}")
 
 
-def _behind(rows: list[PartitionStatus], ends: dict[Place, int]) -> list[str]:
+def _describe_lagging(rows: list[PartitionStatus], ends: dict[Place, int]) -> list[str]:
     """Equal ends are not enough: only a partition that is copying has compared its last batch with the source's."""
     return [
-        f"{_name(place)} is at offset {row.end} of {ends[place]}"
+        f"{_format_partition(place)} is at offset {row.end} of {ends[place]}"
         if row.state == mirrors.COPYING
-        else f"{_name(place)} is {row.state}" + (f" ({row.error})" if row.error else "")
+        else f"{_format_partition(place)} is {row.state}" + (f" ({row.error})" if row.error else "")
         for row in rows
-        if (place := _place(row)) in ends and (row.state, row.end) != (mirrors.COPYING, ends[place])
+        if (place := _topic_partition(row)) in ends and (row.state, row.end) != (mirrors.COPYING, ends[place])
     ]
 
 
-async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.PromotionPrepared:
+async def prepare_forced_promotion(service: Mirrors, name: str, deadline: Deadline) -> m.PromotionPrepared:
     """Pause the mirror, and find what may be missing. Only the metadata quorum must answer. Raises KafkaError."""
-    before = service.named(name).stored
+    before = service.get_running_mirror(name).stored
     running = await service.describe(name)
-    last = {_place(row): row for row in running.partitions}
-    await ask_applied(service.cluster, m.ChangeMirror(change=mirrors.Pause(name)), m.Recorded, deadline)
-    mirror, source = service.named(name), None
+    last = {_topic_partition(row): row for row in running.partitions}
+    await commit_and_wait_applied(service.cluster, m.ChangeMirror(change=mirrors.Pause(name)), m.Recorded, deadline)
+    mirror, source = service.get_running_mirror(name), None
     # Without a final round, the last one must tell which groups and queues have not followed.
     problems, notes = list(running.problems), running.notes
     try:
-        async with asyncio.timeout(deadline.left / 3):
+        async with asyncio.timeout(deadline.remaining_s / 3):
             async with asyncio.timeout(SOURCE_S):
                 await mirror.source.start()
             source = mirror.source
@@ -178,9 +190,9 @@ async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.Promotion
             if before.state == mirrors.PAUSED:
                 problems.append("topics, settings and offsets of groups have not followed since the pause")
             else:
-                await mirror.sync.once(final=True)
+                await mirror.sync.run_round(final=True)
                 problems = list(mirror.sync.problems)
-                notes = [*mirror.sync.notes, *shares.left_out(service.cluster.image, before)]
+                notes = [*mirror.sync.notes, *shares.unselected_copy_notes(service.cluster.image, before)]
                 await service.cluster.confirmation.catch_up()
     except (LogeionError, OSError) as error:
         cause = str(error) or "no answer came in time"
@@ -188,10 +200,10 @@ async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.Promotion
     # Each node has ended its copier when it answers.
     paused = await service.describe(name)
     problems += [problem for problem in paused.problems if problem not in problems]
-    places = [_place(row) for row in paused.partitions]
-    source_ends = await ends_of(source, places, deadline.left / 3) if source else {}
-    ends = await ends_of(mirror.target, places, deadline.left / 3)
-    aborted, unasked = await _open_transactions(mirror.target, places, deadline.left / 2)
+    places = [_topic_partition(row) for row in paused.partitions]
+    source_ends = await fetch_end_offsets(source, places, deadline.remaining_s / 3) if source else {}
+    ends = await fetch_end_offsets(mirror.target, places, deadline.remaining_s / 3)
+    aborted, unasked = await _find_open_transactions(mirror.target, places, deadline.remaining_s / 2)
     rows = []
     for place, row in zip(places, paused.partitions, strict=True):
         known = last.get(place, row)
@@ -202,18 +214,24 @@ async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.Promotion
         end, source_end = ends.get(place, known.end), source_ends.get(place, known.source_end)
         rows.append(replace(final, end=end, source_end=source_end))
     findings = {
-        "records are missing": [f"{row.lag} offsets of {_name(_place(row))}" for row in rows if row.lag],
+        "records are missing": [
+            f"{row.lag} offsets of {_format_partition(_topic_partition(row))}" for row in rows if row.lag
+        ],
         "the source did not tell its end, so its newest records may be missing": [
-            _name(place) for place in places if place not in source_ends
+            _format_partition(place) for place in places if place not in source_ends
         ],
         "the copy had stopped, and may differ from the source": [
-            f"{_name(_place(row))} ({row.state})" for row in rows if row.state in mirrors.STOPS
+            f"{_format_partition(_topic_partition(row))} ({row.state})" for row in rows if row.state in mirrors.STOPS
         ],
-        "no leader here answered, so transactions may be aborted that are not listed": list(map(_name, unasked)),
+        "no leader here answered, so transactions may be aborted that are not listed": list(
+            map(_format_partition, unasked)
+        ),
     }
-    problems[:0] = (f"{finding}: {_some(found)}" for finding, found in findings.items() if found)
-    known_rows = [last.get(_place(row), row) for row in rows]
-    found_notes = await starts.notes(service.cluster.image, name, mirror.target, source, known_rows, deadline.left / 2)
+    problems[:0] = (f"{finding}: {_join_truncated(found)}" for finding, found in findings.items() if found)
+    known_rows = [last.get(_topic_partition(row), row) for row in rows]
+    found_notes = await starts.build_promotion_notes(
+        service.cluster.image, name, mirror.target, source, known_rows, deadline.remaining_s / 2
+    )
     notes = list(dict.fromkeys([*notes, *found_notes]))
     # The report is not stored, and the answer with it may be lost.
     for finding in (*problems, *aborted):
@@ -222,15 +240,15 @@ async def forced(service: Mirrors, name: str, deadline: Deadline) -> m.Promotion
     return m.PromotionPrepared(report=report, mirror_id=before.mirror_id)
 
 
-async def _open_transactions(
+async def _find_open_transactions(
     target: Cluster, places: list[Place], within_s: float
 ) -> tuple[list[OpenTransaction], list[Place]]:
     """The open transactions of the copy, and the partitions that did not tell theirs."""
     found: list[OpenTransaction] = []
     answered: set[Place] = set()
 
-    async def ask(node: int, led: list[Place]) -> None:
-        producers = await producers_at(target, node, led)
+    async def query_leader(node: int, led: list[Place]) -> None:
+        producers = await describe_producers_on_broker(target, node, led)
         answered.update(led)
         found.extend(
             OpenTransaction(
@@ -243,22 +261,22 @@ async def _open_transactions(
             if producer.open_from is not None
         )
 
-    await ask_leaders(target, places, ask, within_s)
+    await query_leaders(target, places, query_leader, within_s)
     found.sort(key=lambda transaction: (transaction.producer_id, transaction.topic, transaction.partition))
     return found, [place for place in places if place not in answered]
 
 
-def _place(row: PartitionStatus) -> Place:
+def _topic_partition(row: PartitionStatus) -> Place:
     return row.topic, row.partition
 
 
-def _name(place: Place) -> str:
+def _format_partition(place: Place) -> str:
     return f"{place[0]}-{place[1]}"
 
 
-def _names(places: Iterable[Place]) -> str:
-    return _some([_name(place) for place in sorted(places)])
+def _format_partitions(places: Iterable[Place]) -> str:
+    return _join_truncated([_format_partition(place) for place in sorted(places)])
 
 
-def _some(texts: Sequence[str], between: str = ", ") -> str:
+def _join_truncated(texts: Sequence[str], between: str = ", ") -> str:
     return between.join(texts[:NAMED_MAX]) + (f" and {len(texts) - NAMED_MAX} more" if len(texts) > NAMED_MAX else "")

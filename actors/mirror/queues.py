@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.queues import ALTER_OFFSETS, DESCRIBE_OFFSETS
 from logeion.client.consumer.group_offsets import GroupOffsets
-from logeion.client.errors import refusal
+from logeion.client.errors import error_from_code
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.wire import apis, errors
@@ -32,20 +32,20 @@ class QueuePosition(NamedTuple):
 Progresses = dict[TopicPartition, QueuePosition]
 
 
-async def progress_of(cluster: Cluster, calls: GroupOffsets, name: str) -> Progresses:
+async def fetch_progress(cluster: Cluster, calls: GroupOffsets, name: str) -> Progresses:
     """The queue's progress in the partitions in which it has begun. Raises LogeionError."""
     asked = [apis.DescribeShareGroupOffsetsRequestGroup(name)]
     request = apis.DescribeShareGroupOffsetsRequest(asked, include_progress=True)
 
-    async def ask() -> Progresses:
+    async def request_offsets() -> Progresses:
         found = {}
         for group in (
-            await calls.ask_once(name, DESCRIBE_OFFSETS, request, apis.DescribeShareGroupOffsetsResponse)
+            await calls.call_coordinator_once(name, DESCRIBE_OFFSETS, request, apis.DescribeShareGroupOffsetsResponse)
         ).groups:
-            _check(group.error_code, group.error_message, name)
+            _raise_for_code(group.error_code, group.error_message, name)
             for topic in group.topics:
                 for row in topic.partitions:
-                    _check(row.error_code, row.error_message, name)
+                    _raise_for_code(row.error_code, row.error_message, name)
                     progress = (
                         QueuePosition(row.progress)
                         if row.progress
@@ -55,10 +55,10 @@ async def progress_of(cluster: Cluster, calls: GroupOffsets, name: str) -> Progr
                         found[TopicPartition(topic.topic_name, row.partition_index)] = progress
         return found
 
-    return await cluster.retrying(ask, what=f"the progress of queue {name!r}")
+    return await cluster.retrying(request_offsets, what=f"the progress of queue {name!r}")
 
 
-def within(progress: ShareProgress, end: int) -> ShareProgress:
+def clamp_progress(progress: ShareProgress, end: int) -> ShareProgress:
     """The progress for a copy with this end. A dead job whose letter is not written yet is a job again."""
     ranges = [
         replace(span, last_offset=min(span.last_offset, end - 1), state=AVAILABLE)
@@ -68,10 +68,10 @@ def within(progress: ShareProgress, end: int) -> ShareProgress:
     return ShareProgress(min(progress.end, end), progress.dead, ranges)
 
 
-def covers(progress: ShareProgress, other: ShareProgress) -> bool:
+def covers_finished_jobs(progress: ShareProgress, other: ShareProgress) -> bool:
     """Whether ``progress`` has finished each job that ``other`` has finished."""
-    spans, first, behind = iter(_finished(progress)), 0, 0
-    for wanted_first, wanted_behind in _finished(other):
+    spans, first, behind = iter(_finished_ranges(progress)), 0, 0
+    for wanted_first, wanted_behind in _finished_ranges(other):
         while behind <= wanted_first:
             if (span := next(spans, None)) is None:
                 return False
@@ -81,14 +81,14 @@ def covers(progress: ShareProgress, other: ShareProgress) -> bool:
     return True
 
 
-def _finished(progress: ShareProgress) -> list[tuple[int, int]]:
+def _finished_ranges(progress: ShareProgress) -> list[tuple[int, int]]:
     firsts = [0, *(span.last_offset + 1 for span in progress.ranges)]
     behinds = [*(span.first_offset for span in progress.ranges), progress.end]
     return [(first, behind) for first, behind in zip(firsts, behinds, strict=True) if first < behind]
 
 
-def _equal(progress: ShareProgress, other: ShareProgress) -> bool:
-    return _finished(progress) == _finished(other)
+def _has_same_finished_jobs(progress: ShareProgress, other: ShareProgress) -> bool:
+    return _finished_ranges(progress) == _finished_ranges(other)
 
 
 class Follower:
@@ -111,19 +111,23 @@ class Follower:
         self._name, self._given, self._check_current = name, given, check_current
         self._source, self._target, self._calls = Admin(source), target, calls
 
-    async def follow(self, theirs: Progresses, ends: Mapping[TopicPartition, int], *, has_workers: bool) -> None:
+    async def sync_progress(self, theirs: Progresses, ends: Mapping[TopicPartition, int], *, has_workers: bool) -> None:
         """Raises LogeionError."""
-        here, changes = await progress_of(self._target, self._calls, self._name), {}
+        here, changes = await fetch_progress(self._target, self._calls, self._name), {}
         for where, (known, lag) in theirs.items():
             if where not in ends:
                 continue
-            wanted, place = within(known, ends[where]), f"{where.topic}-{where.partition}"
+            wanted, place = clamp_progress(known, ends[where]), f"{where.topic}-{where.partition}"
             ours, given = here[where].known if where in here else None, self._given.get(where)
-            if ours is not None and _equal(ours, wanted):
+            if ours is not None and _has_same_finished_jobs(ours, wanted):
                 self._given[where] = wanted
-            elif ours is None or covers(wanted, ours) or (given is not None and _equal(ours, given)):
+            elif (
+                ours is None
+                or covers_finished_jobs(wanted, ours)
+                or (given is not None and _has_same_finished_jobs(ours, given))
+            ):
                 changes[where] = wanted
-            elif given is not None and covers(ours, wanted):
+            elif given is not None and covers_finished_jobs(ours, wanted):
                 self.notes.add("queues have finished more jobs here than at the source, and are not moved back")
             else:
                 self.unready = (
@@ -137,11 +141,11 @@ class Follower:
                 )
             if any(span.state == ARCHIVING for span in known.ranges):
                 self.unready = f"would repeat dead jobs of {place}, whose dead letters the source has not written yet"
-        await self._follow_settings()
+        await self._sync_settings()
         try:
             if changes and has_workers:
                 raise errors.NonEmptyGroupError(self._name)
-            await self._set(changes)
+            await self._alter_offsets(changes)
         except errors.NonEmptyGroupError:
             where = min(changes)
             self.unready = f"lacks the source's progress in {where.topic}-{where.partition}: stop its workers here"
@@ -150,10 +154,10 @@ class Follower:
         """A job that a worker at the source takes from now on would run twice. Raises LogeionError."""
         assigned = {where for worker in (await self._source.queue(self._name)).members for where in worker.partitions}
         for where, (known, lag) in theirs.items():
-            if where in assigned and lag and not covers(known, ShareProgress(ends.get(where, 0))):
+            if where in assigned and lag and not covers_finished_jobs(known, ShareProgress(ends.get(where, 0))):
                 self.unready = f"has workers at the source, and unfinished jobs in {where.topic}: stop these workers"
 
-    async def _follow_settings(self) -> None:
+    async def _sync_settings(self) -> None:
         """They say where a queue begins in a new partition, and where its dead jobs go."""
         try:
             theirs = await self._source.queue_configs(self._name)
@@ -172,7 +176,7 @@ class Follower:
             await self._check_current()
             await admin.alter_queue(self._name, set_values=changes)
 
-    async def _set(self, changes: Mapping[TopicPartition, ShareProgress]) -> None:
+    async def _alter_offsets(self, changes: Mapping[TopicPartition, ShareProgress]) -> None:
         topics: dict[str, list[apis.AlterShareGroupOffsetsRequestPartition]] = {}
         for where, progress in changes.items():
             start = progress.ranges[0].first_offset if progress.ranges else progress.end
@@ -182,13 +186,15 @@ class Follower:
             request = apis.AlterShareGroupOffsetsRequest(
                 self._name, [apis.AlterShareGroupOffsetsRequestTopic(topic, rows)]
             )
-            answer = await self._calls.ask(self._name, ALTER_OFFSETS, request, apis.AlterShareGroupOffsetsResponse)
-            _check(answer.error_code, answer.error_message, self._name)
+            answer = await self._calls.call_coordinator(
+                self._name, ALTER_OFFSETS, request, apis.AlterShareGroupOffsetsResponse
+            )
+            _raise_for_code(answer.error_code, answer.error_message, self._name)
             for result in (result for answered in answer.responses for result in answered.partitions):
-                _check(result.error_code, result.error_message, self._name)
+                _raise_for_code(result.error_code, result.error_message, self._name)
             self._given.update((where, progress) for where, progress in changes.items() if where.topic == topic)
 
 
-def _check(code: int, message: str | None, name: str) -> None:
+def _raise_for_code(code: int, message: str | None, name: str) -> None:
     if code:
-        raise refusal(code, f"queue {name!r}", message)
+        raise error_from_code(code, f"queue {name!r}", message)

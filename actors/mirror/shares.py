@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from logeion.client.admin.mirror_rules import POLICY, left_out_note
+from logeion.client.admin.mirror_rules import POLICY, format_unselected_note
 from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.mirrors import STARTING, UNKNOWN, MirrorDescription, PartitionStatus
 
 from ..metadata.image import MetadataImage
 from ..metadata.mirrors import MirrorChanged
-from ..rules.mirrors import copies_of, marked_by
+from ..rules.mirrors import mirrored_topics, topics_marked_by
 from .machine import Assigned
 
 
@@ -21,9 +21,9 @@ def syncing_node(image: MetadataImage) -> int | None:
     return min(image.brokers.keys() - image.fenced, default=None)
 
 
-def partitions(image: MetadataImage, name: str) -> Iterator[tuple[int, Assigned]]:
+def mirrored_partitions(image: MetadataImage, name: str) -> Iterator[tuple[int, Assigned]]:
     """Each partition of a mirror, with its leader. A topic without a source id is not yet known to be empty."""
-    for topic in copies_of(image, name):
+    for topic in mirrored_topics(image, name):
         own = image.configs_of("topic", topic.name)
         if source_id := own.get(SOURCE_ID):
             # If the operator's retention here does not compact, the source's "compact" becomes an empty policy. Its
@@ -36,31 +36,31 @@ def partitions(image: MetadataImage, name: str) -> Iterator[tuple[int, Assigned]
                 yield state.leader, Assigned(topic.name, topic.topic_id, number, source_id, retention_ms, compacted)
 
 
-def stopped(image: MetadataImage) -> set[tuple[str, int]]:
+def stopped_partitions(image: MetadataImage) -> set[tuple[str, int]]:
     """The partitions with a stored stop, by the names of their topics."""
     return {(topic.name, number) for topic_id, number in image.mirror_stops if (topic := image.topic_by_id(topic_id))}
 
 
-def promoted(image: MetadataImage) -> set[str]:
+def promoted_topics(image: MetadataImage) -> set[str]:
     """The topics that were copies, and are writable now. They keep the id of their source."""
     settings = ((topic.name, image.configs_of("topic", topic.name)) for topic in image.topics.values())
     return {name for name, own in settings if own.get(SOURCE_ID) and not own.get(MARK)}
 
 
-def left_out(image: MetadataImage, mirror: MirrorChanged) -> list[str]:
+def unselected_copy_notes(image: MetadataImage, mirror: MirrorChanged) -> list[str]:
     """A note about the copies of an earlier mirror of this name that this one does not select, if there are any."""
     definition = mirror.definition
-    names = [topic.name for topic in marked_by(image, definition.name) if not definition.selects(topic.name)]
-    return [left_out_note(definition.name, names)] if names else []
+    names = [topic.name for topic in topics_marked_by(image, definition.name) if not definition.selects(topic.name)]
+    return [format_unselected_note(definition.name, names)] if names else []
 
 
-def merged(
+def merge_reports(
     image: MetadataImage, mirror: MirrorChanged, reports: Mapping[int, MirrorDescription | None]
 ) -> MirrorDescription:
     """The whole mirror. Only its leader's report counts for a partition. None stands for a node without an answer."""
     answers = {node: report for node, report in sorted(reports.items()) if report is not None}
     told = {(node, row.topic, row.partition): row for node, report in answers.items() for row in report.partitions}
-    topics = sorted(copies_of(image, mirror.definition.name), key=lambda topic: topic.name)
+    topics = sorted(mirrored_topics(image, mirror.definition.name), key=lambda topic: topic.name)
     rows = []
     for topic in topics:
         for number, state in sorted(topic.partitions.items()):
@@ -80,5 +80,8 @@ def merged(
         topics=[topic.name for topic in topics],
         partitions=rows,
         problems=problems,
-        notes=[*dict.fromkeys(note for report in answers.values() for note in report.notes), *left_out(image, mirror)],
+        notes=[
+            *dict.fromkeys(note for report in answers.values() for note in report.notes),
+            *unselected_copy_notes(image, mirror),
+        ],
     )

@@ -4,30 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from logeion.client.admin.mirror_rules import some
+from logeion.client.admin.mirror_rules import format_first_names
 from logeion.client.net.cluster import Cluster
 from logeion.wire.mirrors import PartitionStatus
 
 from ..metadata.image import MetadataImage
-from ..rules.mirrors import copies_of
-from .ends import EARLIEST, ends_of
+from ..rules.mirrors import mirrored_topics
+from .ends import EARLIEST, fetch_end_offsets
 
 NAMED_MAX = 100
 
 
-def skipped(image: MetadataImage, name: str) -> list[str]:
+def describe_skipped_offsets(image: MetadataImage, name: str) -> list[str]:
     """Each partition's last skip. The leader's log has the earlier ones."""
     found = [
         f"{topic.name}-{number} offsets {progress.skipped[0]} to {progress.skipped[1] - 1}"
-        for topic in (copies_of(image, name) if image.copy_progress else ())
+        for topic in (mirrored_topics(image, name) if image.copy_progress else ())
         for number in topic.partitions
         if (progress := image.copy_progress.get((topic.topic_id, number))) and progress.skipped[1]
     ]
     text = "the source deleted records before their copy, so the copy skipped them and begins behind them"
-    return [f"{text} ({some(found, NAMED_MAX)})"] if found else []
+    return [f"{text} ({format_first_names(found, NAMED_MAX)})"] if found else []
 
 
-async def notes(
+async def build_promotion_notes(
     image: MetadataImage,
     name: str,
     target: Cluster,
@@ -40,9 +40,11 @@ async def notes(
     ``rows`` stand in for a source that does not tell its starts.
     """
     theirs = {(row.topic, row.partition): row.source_start for row in rows}
-    ours = await ends_of(target, theirs, within_s / 2, at=EARLIEST)
-    theirs |= await ends_of(source, ours, within_s / 2, at=EARLIEST) if source else {}
+    ours = await fetch_end_offsets(target, theirs, within_s / 2, at=EARLIEST)
+    theirs |= await fetch_end_offsets(source, ours, within_s / 2, at=EARLIEST) if source else {}
     topics = {place[0] for place, start in ours.items() if start < theirs[place]}
     text = "these copies begin earlier than the source, so records that it has deleted can be read here"
     advice = "`logeion topic trim` deletes them"
-    return skipped(image, name) + ([f"{text} ({some(topics, NAMED_MAX)}); {advice}"] if topics else [])
+    return describe_skipped_offsets(image, name) + (
+        [f"{text} ({format_first_names(topics, NAMED_MAX)}); {advice}"] if topics else []
+    )

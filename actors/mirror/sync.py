@@ -18,13 +18,13 @@ from logeion.client.acls import Acl
 from logeion.client.admin import mirror_reads as reads
 from logeion.client.admin import mirror_rules as rules
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.copies import until_marked
+from logeion.client.admin.copies import wait_for_mirror_mark
 from logeion.client.admin.groups import GroupListing
-from logeion.client.admin.mirror_rules import TopicState, some
+from logeion.client.admin.mirror_rules import TopicState, format_first_names
 from logeion.client.admin.queues import ALTER_OFFSETS, SHARE
 from logeion.client.consumer.group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets, R
-from logeion.client.consumer.scan import for_each
-from logeion.client.errors import ClientError, refusal, said
+from logeion.client.consumer.scan import for_each_concurrently
+from logeion.client.errors import ClientError, error_from_code, said
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.wire import errors
@@ -72,16 +72,16 @@ class _CheckedOffsets(GroupOffsets):
         super().__init__(cluster)
         self._check = check
 
-    async def ask_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
+    async def call_coordinator_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
         if api_key in (OFFSET_COMMIT, ALTER_OFFSETS):
             # All that may take long comes before the check.
-            node = self.coordinators.pop(group) if group in self.coordinators else await self._find(group)
-            await self._cluster.connection(node, self._purpose(group))
+            node = self.coordinators.pop(group) if group in self.coordinators else await self._find_coordinator(group)
+            await self._cluster.connection(node, self._connection_purpose(group))
             self.coordinators[group] = node
             await self._check()
-        return await super().ask_once(group, api_key, request, kind)
+        return await super().call_coordinator_once(group, api_key, request, kind)
 
-    def _purpose(self, group: str) -> str:
+    def _connection_purpose(self, group: str) -> str:
         return f"groups {zlib.crc32(group.encode()) % CONNECTIONS}"
 
 
@@ -111,7 +111,7 @@ class Sync:
         self.reading: dict[str, Offsets] = {}
         self._definition, self._name = definition, definition.name
         self._source, self._target, self._admin = source, target, Admin(target)
-        self._source_groups, self._groups = GroupOffsets(source), _CheckedOffsets(target, self._check_current)
+        self._source_groups, self._groups = GroupOffsets(source), _CheckedOffsets(target, self._confirm_still_active)
         self._active, self._stopped, self._confirm = active, stopped, confirm
         self._one_round = asyncio.Lock()
         # The findings of the present round. Each note has the names that it is about.
@@ -125,7 +125,7 @@ class Sync:
         while True:
             began, before, pause_s = loop.time(), self.problems, ROUND_S
             try:
-                await self.once()
+                await self.run_round()
                 pause_s = min(max(ROUND_S, PAUSE_FACTOR * (loop.time() - began)), ROUND_MAX_S)
             except errors.LogeionError as error:
                 self.problems = [f"topics and group offsets do not follow: {said(error)}"]
@@ -134,7 +134,7 @@ class Sync:
                     log.warning("mirror %s: %s", self._name, problem)
             await asyncio.sleep(pause_s)
 
-    async def once(self, final: bool = False, *, groups: bool = True) -> None:
+    async def run_round(self, final: bool = False, *, groups: bool = True) -> None:
         """One round. Raises LogeionError if a cluster does not answer.
 
         The ``final`` round before a promotion accepts no offsets that a transaction may still change. In that round,
@@ -142,61 +142,61 @@ class Sync:
         """
         async with self._one_round:
             self._problems, self._notes = [], {}
-            topics = await self._source_topics()
+            topics = await self._fetch_source_topics()
             acls = None
             if self._definition.acls:
-                with self._trying("the ACLs do not follow, so new topics wait"):
-                    acls = await self._deny_first(topics)
-            copies = await self._follow_topics(topics, may_add=acls is not None or not self._definition.acls)
+                with self._record_errors("the ACLs do not follow, so new topics wait"):
+                    acls = await self._copy_deny_acls(topics)
+            copies = await self._sync_topics(topics, may_add=acls is not None or not self._definition.acls)
             if acls is not None:
-                with self._trying("the ACLs do not follow"):
-                    await self._follow_acls(acls, copies)
+                with self._record_errors("the ACLs do not follow"):
+                    await self._sync_acls(acls, copies)
             if not groups:
                 return
-            with self._trying("group offsets do not follow"):
-                await self._follow_groups(copies, final)
+            with self._record_errors("group offsets do not follow"):
+                await self._sync_groups(copies, final)
             self.problems = sorted(self._problems)
             if (more := len(self.problems) - PROBLEMS_MAX) > 0:
                 self.problems[PROBLEMS_MAX:] = [f"there are {more} more problems"]
             self.notes = [
-                f"{text} ({some(names, PROBLEMS_MAX if text in LISTED else 5)})"
+                f"{text} ({format_first_names(names, PROBLEMS_MAX if text in LISTED else 5)})"
                 for text, names in sorted(self._notes.items())
             ]
 
     @contextlib.contextmanager
-    def _trying(self, what: str) -> Iterator[None]:
+    def _record_errors(self, what: str) -> Iterator[None]:
         """One topic or group must not hold up the others."""
         try:
             yield
         except errors.LogeionError as error:
             self._problems.append(f"{what}: {said(error)}")
 
-    def _note(self, text: str, name: str) -> None:
+    def _add_note(self, text: str, name: str) -> None:
         self._notes.setdefault(text, []).append(name)
 
-    def _unready(self, name: str, problem: str, final: bool) -> None:
+    def _report_not_ready(self, name: str, problem: str, final: bool) -> None:
         if final:
             self._problems.append(problem)
         else:
-            self._note(UNREADY, name)
+            self._add_note(UNREADY, name)
 
     def _check_active(self) -> None:
         if not self._active():
             raise ClientError("the mirror has ended")
 
-    async def _check_current(self) -> None:
+    async def _confirm_still_active(self) -> None:
         if self._confirm is not None and not await self._confirm():
             raise ClientError("the metadata quorum does not answer, so the mirror may have been promoted")
         self._check_active()
 
     # Topics
 
-    async def _source_topics(self) -> dict[str, TopicState]:
+    async def _fetch_source_topics(self) -> dict[str, TopicState]:
         topics, failed = await reads.topic_states(self._source, self._definition)
         self._problems += [f"{name} cannot be described at the source: {error}" for name, error in failed.items()]
-        return await self._unchanged(topics)
+        return await self._drop_recreated_topics(topics)
 
-    async def _unchanged(self, topics: Mapping[str, TopicState]) -> dict[str, TopicState]:
+    async def _drop_recreated_topics(self, topics: Mapping[str, TopicState]) -> dict[str, TopicState]:
         """Settings and offsets are read by name. They count only if the source still has the same topic afterwards."""
         ids = {topic.name: topic.topic_id for topic in await reads.selected_topics(self._source, self._definition)}
         if self._definition.source_cluster_id not in ("", self._source.metadata.cluster_id):
@@ -205,80 +205,82 @@ class Sync:
         self._problems += [f"{name} has just been deleted at the source" for name in topics if name not in kept]
         return kept
 
-    async def _follow_topics(self, topics: Mapping[str, TopicState], *, may_add: bool) -> dict[str, TopicState]:
+    async def _sync_topics(self, topics: Mapping[str, TopicState], *, may_add: bool) -> dict[str, TopicState]:
         """Returns those of the source's topics that have a copy now."""
         here, failed = await reads.topic_states(self._target, self._definition)
-        defaults = await reads.default_settings(self._target)
+        defaults = await reads.fetch_topic_defaults(self._target)
         copies, new = {}, []
         for name, topic in topics.items():
-            with self._trying(f"{name} does not follow"):
+            with self._record_errors(f"{name} does not follow"):
                 if name in failed:
                     raise failed[name]
-                if not may_add and not (name in here and rules.is_copy(self._name, here[name])):
+                if not may_add and not (name in here and rules.is_mirrored_topic(self._name, here[name])):
                     continue
                 if name in here:
                     # Only a retention that the mirror is known to have set may become shorter.
-                    by_operator = rules.own_retention(here[name]) not in ({}, self._memory.retention.get(name))
-                    wanted = self._keeping_retention(topic, here[name]) if by_operator else topic
-                    await self._take_over(wanted, here[name], defaults)
+                    by_operator = rules.retention_overrides(here[name]) not in ({}, self._memory.retention.get(name))
+                    wanted = self._keep_longer_retention(topic, here[name]) if by_operator else topic
+                    await self._mark_as_copy(wanted, here[name], defaults)
                     copies[name] = topic
-                    await self._adjust(wanted, here[name], defaults)
+                    await self._grow_and_configure_topic(wanted, here[name], defaults)
                     if not by_operator:
                         self._remember_retention(topic, defaults)
                 else:
                     marks = {MARK: self._name, SOURCE_ID: topic.topic_id}
                     self._remember_retention(topic, defaults)
-                    new.append(reads.new_topic(topic, rules.first_settings(topic, defaults) | marks))
+                    new.append(reads.build_creatable_topic(topic, rules.initial_copy_settings(topic, defaults) | marks))
         self._check_active()
         for result in await reads.create_topics(self._target, new):
             if result.error_code:
-                error = refusal(result.error_code, f"{result.name} cannot be created", result.error_message)
+                error = error_from_code(result.error_code, f"{result.name} cannot be created", result.error_message)
                 self._problems.append(str(error))
             else:
                 log.info("mirror %s: created %s", self._name, result.name)
                 copies[result.name] = topics[result.name]
         for name, topic in here.items():
-            if name not in self._source.metadata.topics and rules.is_copy(self._name, topic):
-                self._note("topics that the source no longer shows are kept", name)
+            if name not in self._source.metadata.topics and rules.is_mirrored_topic(self._name, topic):
+                self._add_note("topics that the source no longer shows are kept", name)
         self._memory.retention = {name: set_ for name, set_ in self._memory.retention.items() if name in topics}
         return copies
 
-    def _keeping_retention(self, topic: TopicState, here: TopicState) -> TopicState:
+    def _keep_longer_retention(self, topic: TopicState, here: TopicState) -> TopicState:
         self._memory.retention.pop(topic.name, None)
         kept = rules.longer_retention(topic.settings, here.settings)
         for name in kept:
-            self._note(rules.retention_note(name, topic, kept), topic.name)
+            self._add_note(rules.format_retention_note(name, topic, kept), topic.name)
         return rules.with_settings(topic, kept)
 
     def _remember_retention(self, topic: TopicState, defaults: Mapping[str, str]) -> None:
-        followed = rules.followed_settings(topic, defaults)
+        followed = rules.settings_to_mirror(topic, defaults)
         self._memory.retention[topic.name] = {name: followed[name] for name in rules.RETENTION if name in followed}
 
-    async def _take_over(self, topic: TopicState, here: TopicState, defaults: Mapping[str, str]) -> None:
+    async def _mark_as_copy(self, topic: TopicState, here: TopicState, defaults: Mapping[str, str]) -> None:
         """Makes an empty topic a copy, unless it is one. Raises LogeionError if it cannot be one.
 
         A client may write until the leaders know the mark. So the ends are checked again before the source's id lets
         the copying begin.
         """
-        if rules.is_copy(self._name, here):
-            self._check(topic, here, ())
+        if rules.is_mirrored_topic(self._name, here):
+            self._check_can_be_copy(topic, here, ())
             return
-        self._check(
-            topic, here, (await reads.all_offsets(self._target, reads.partitions_of([here]), reads.END)).values()
+        self._check_can_be_copy(
+            topic, here, (await reads.fetch_all_offsets(self._target, reads.partitions_of([here]), reads.END)).values()
         )
         self._check_active()
         await self._admin.alter_topic(topic.name, set_values={MARK: self._name}, unset=here.own & {SOURCE_ID})
-        self._check(topic, here, (await until_marked(self._target, self._name, [topic.name])).values())
+        self._check_can_be_copy(
+            topic, here, (await wait_for_mirror_mark(self._target, self._name, [topic.name])).values()
+        )
         # The topic's old retention must not meet the first copied records.
         changes, unset = rules.setting_changes(topic, here, defaults)
         await self._admin.alter_topic(topic.name, set_values=changes | {SOURCE_ID: topic.topic_id}, unset=unset)
         log.info("mirror %s: took over the empty topic %s", self._name, topic.name)
 
-    def _check(self, topic: TopicState, here: TopicState, ends: Collection[int]) -> None:
-        if reason := rules.obstacle(self._name, topic, here, has_records=any(ends)):
+    def _check_can_be_copy(self, topic: TopicState, here: TopicState, ends: Collection[int]) -> None:
+        if reason := rules.topic_conflict_reason(self._name, topic, here, has_records=any(ends)):
             raise ClientError(reason)
 
-    async def _adjust(self, topic: TopicState, here: TopicState, defaults: Mapping[str, str]) -> None:
+    async def _grow_and_configure_topic(self, topic: TopicState, here: TopicState, defaults: Mapping[str, str]) -> None:
         self._check_active()
         if here.partitions < topic.partitions:
             await self._admin.grow_topic(topic.name, topic.partitions)
@@ -286,71 +288,81 @@ class Sync:
         if changes or unset:
             # The source's new retention would delete the records that only the copy still has.
             if any(name == topic.name for name, _ in self._stopped()):
-                raise ClientError(f"a partition has stopped, so the topic keeps its {some([*changes, *unset])}")
+                raise ClientError(
+                    f"a partition has stopped, so the topic keeps its {format_first_names([*changes, *unset])}"
+                )
             await self._admin.alter_topic(topic.name, set_values=changes, unset=unset)
             log.info("mirror %s: changed %s of %s", self._name, ", ".join([*changes, *unset]), topic.name)
 
     # Groups
 
-    async def _follow_groups(self, copies: Mapping[str, TopicState], final: bool) -> None:
+    async def _sync_groups(self, copies: Mapping[str, TopicState], final: bool) -> None:
         listed = {group.group: group for group in await Admin(self._source).groups()}
-        offsets = await self._source_offsets(
+        offsets = await self._fetch_source_offsets(
             [group for group in listed.values() if not _is_queue(group)], copies, final
         )
-        progress = await self._source_progress([name for name, group in listed.items() if _is_queue(group)], copies)
+        progress = await self._fetch_source_progress(
+            [name for name, group in listed.items() if _is_queue(group)], copies
+        )
         self.reading = {}
         if not offsets and not progress:
             return
-        copies, stopped = await self._unchanged(copies), set(self._stopped())
+        copies, stopped = await self._drop_recreated_topics(copies), set(self._stopped())
         used = set[TopicPartition]().union(*offsets.values(), *progress.values())
         partitions = [where for where in reads.partitions_of(copies.values()) if where in used and where not in stopped]
         await self._target.refresh(copies)
-        ends = await (reads.all_offsets if final else reads.known_offsets)(self._target, partitions, reads.END)
+        ends = await (reads.fetch_all_offsets if final else reads.fetch_available_offsets)(
+            self._target, partitions, reads.END
+        )
         here = {group.group: group for group in await self._admin.groups()}
-        found = await self._groups.committed_of(offsets.keys() & here.keys(), deadline_s=GROUP_S)
+        found = await self._groups.committed_for_groups(offsets.keys() & here.keys(), deadline_s=GROUP_S)
         now = asyncio.get_running_loop().time()
         renewed = self._memory.renewed = {group: self._memory.renewed.get(group, -math.inf) for group in offsets}
         oldest = heapq.nsmallest(RENEWALS_MAX, renewed, key=renewed.__getitem__)
         due = {group for group in oldest if final or renewed[group] + RENEW_S < now}
 
-        async def follow(group: str) -> None:
-            with self._trying(f"the offsets of the group {group} do not follow"):
+        async def sync_group(group: str) -> None:
+            with self._record_errors(f"the offsets of the group {group} do not follow"):
                 ours = found.get(group, {})
                 if isinstance(ours, errors.LogeionError):
                     raise ours
                 if group in due or group not in here:
                     renewed[group] = now
-                ours = await self._commit(group, offsets[group], ours, here.get(group), ends, group in due)
-                if place := rules.misplaced(offsets[group], ours, ends):
+                ours = await self._commit_group_offsets(
+                    group, offsets[group], ours, here.get(group), ends, group in due
+                )
+                if place := rules.find_offset_mismatch(offsets[group], ours, ends):
                     advice = "stop its members here" if _has_members(here.get(group)) else "see `logeion group reset`"
-                    self._unready(group, f"the group {group} has {place}: {advice}", final)
+                    self._report_not_ready(group, f"the group {group} has {place}: {advice}", final)
                 elif any(
                     where in ends and ours[where].offset > theirs.offset for where, theirs in offsets[group].items()
                 ):
-                    self._note("groups have read further here than at the source, and are not moved back", group)
+                    self._add_note("groups have read further here than at the source, and are not moved back", group)
                 if final and _has_members(listed[group]):
-                    self._note("groups still have members at the source, whose later commits are lost", group)
+                    self._add_note("groups still have members at the source, whose later commits are lost", group)
                     if any(theirs.offset < ends.get(where, 0) for where, theirs in offsets[group].items()):
                         self.reading[group] = offsets[group]
 
-        async def follow_queue(name: str) -> None:
-            with self._trying(f"the progress of the queue {name} does not follow"):
+        async def sync_queue(name: str) -> None:
+            with self._record_errors(f"the progress of the queue {name} does not follow"):
                 known = self._memory.queues.setdefault(name, {})
-                queue = queues.Follower(name, self._source, self._target, self._groups, known, self._check_current)
-                await queue.follow(progress[name], ends, has_workers=_has_members(here.get(name)))
+                queue = queues.Follower(
+                    name, self._source, self._target, self._groups, known, self._confirm_still_active
+                )
+                await queue.sync_progress(progress[name], ends, has_workers=_has_members(here.get(name)))
                 if final and _has_members(listed[name]):
                     await queue.check_workers(progress[name], ends)
                 if queue.unready:
-                    self._unready(name, f"the queue {name} {queue.unready}", final)
+                    self._report_not_ready(name, f"the queue {name} {queue.unready}", final)
                 for text in queue.notes:
-                    self._note(text, name)
+                    self._add_note(text, name)
 
-        await for_each(sorted(offsets), follow, at_once=GROUPS_AT_ONCE)
+        await for_each_concurrently(sorted(offsets), sync_group, at_once=GROUPS_AT_ONCE)
         self._memory.queues = {name: known for name, known in self._memory.queues.items() if name in listed}
-        await for_each(sorted(progress), follow_queue)
+        await for_each_concurrently(sorted(progress), sync_queue)
         self._groups.coordinators = {name: node for name, node in self._groups.coordinators.items() if name in listed}
 
-    async def _source_offsets(
+    async def _fetch_source_offsets(
         self, groups: list[GroupListing], copies: Mapping[str, TopicState], final: bool
     ) -> dict[str, Offsets]:
         calls, names, offsets = self._source_groups, {group.group for group in groups}, {}
@@ -361,8 +373,10 @@ class Sync:
             # groups that takes too long for all, and such a transaction is most likely that of a member.
             asked = reads.partitions_of(copies.values())
             first = sorted(groups, key=_has_members, reverse=True)[: NAMED_MAX // max(len(asked), 1)]
-            found = await calls.committed_of([group.group for group in first], asked, stable=True, deadline_s=GROUP_S)
-        found |= await calls.committed_of(names - found.keys(), stable=final, deadline_s=GROUP_S)
+            found = await calls.committed_for_groups(
+                [group.group for group in first], asked, stable=True, deadline_s=GROUP_S
+            )
+        found |= await calls.committed_for_groups(names - found.keys(), stable=final, deadline_s=GROUP_S)
         for group, committed in found.items():
             if isinstance(committed, errors.LogeionError):
                 self._problems.append(
@@ -372,19 +386,19 @@ class Sync:
                 offsets[group] = followed
         return offsets
 
-    async def _source_progress(self, names: list[str], copies: Collection[str]) -> dict[str, queues.Progresses]:
+    async def _fetch_source_progress(self, names: list[str], copies: Collection[str]) -> dict[str, queues.Progresses]:
         progress = {}
 
-        async def read(name: str) -> None:
-            with self._trying(f"the progress of the queue {name} cannot be read at the source"):
-                found = await queues.progress_of(self._source, self._source_groups, name)
+        async def read_queue_progress(name: str) -> None:
+            with self._record_errors(f"the progress of the queue {name} cannot be read at the source"):
+                found = await queues.fetch_progress(self._source, self._source_groups, name)
                 if followed := {where: each for where, each in found.items() if where.topic in copies}:
                     progress[name] = followed
 
-        await for_each(names, read)
+        await for_each_concurrently(names, read_queue_progress)
         return progress
 
-    async def _commit(
+    async def _commit_group_offsets(
         self,
         group: str,
         theirs: Offsets,
@@ -396,17 +410,17 @@ class Sync:
         """Returns the offsets that the group has here afterwards. A group with members keeps its own."""
         had_members = bool(listed and listed.protocol_type)
 
-        def changes() -> Offsets:
-            wanted = rules.followed_offsets(theirs, ours, ends, had_members=had_members)
+        def offsets_to_commit() -> Offsets:
+            wanted = rules.group_offsets_to_mirror(theirs, ours, ends, had_members=had_members)
             return {where: offset for where, offset in wanted.items() if renew or offset != ours.get(where)}
 
         try:
             if _has_members(listed):
                 raise errors.UnknownMemberIdError(group)
-            if ours and changes():
+            if ours and offsets_to_commit():
                 # With many groups, ``ours`` is seconds old. A consumer here may have committed since.
                 ours = await self._groups.committed(group, deadline_s=GROUP_S)
-            changed = changes()
+            changed = offsets_to_commit()
             self._check_active()
             await self._groups.commit(
                 group,
@@ -414,14 +428,14 @@ class Sync:
                 {where: committed.metadata for where, committed in changed.items()},
             )
         except errors.UnknownMemberIdError:
-            self._note("groups with members here keep their own offsets", group)
+            self._add_note("groups with members here keep their own offsets", group)
             return ours
         return ours | changed
 
-    async def moved_since(self, before: Mapping[str, Offsets]) -> list[str]:
+    async def find_groups_moved_since(self, before: Mapping[str, Offsets]) -> list[str]:
         """Those of these groups that have other offsets at the source now. Raises LogeionError."""
         moved = []
-        for group, now in (await self._source_groups.committed_of(before, deadline_s=GROUP_S)).items():
+        for group, now in (await self._source_groups.committed_for_groups(before, deadline_s=GROUP_S)).items():
             if isinstance(now, errors.LogeionError):
                 raise now
             if any(where in now and now[where].offset != then.offset for where, then in before[group].items()):
@@ -430,30 +444,30 @@ class Sync:
 
     # ACLs
 
-    async def _deny_first(self, topics: Mapping[str, TopicState]) -> set[Acl]:
+    async def _copy_deny_acls(self, topics: Mapping[str, TopicState]) -> set[Acl]:
         """Returns the source's ACLs. Without this step, an ACL with * would open a new topic before its denial."""
         theirs, ours = set(await Admin(self._source).acls()), set(await self._admin.acls())
-        await self._check_current()
+        await self._confirm_still_active()
         promoted = self._promoted()
         # A mirror may select a topic that another one has promoted. The source's denials must not lock its users out.
         copies = topics.keys() - promoted
-        handed = rules.handed_over(theirs, ours, promoted, copies)
+        handed = rules.acls_of_migrated_apps(theirs, ours, promoted, copies)
         denials = {acl for acl in rules.wanted_acls(theirs, ours, handed, copies) if acl.deny}
         self._memory.acls |= denials
         await self._admin.create_acls(sorted(denials - ours))
         return theirs
 
-    async def _follow_acls(self, theirs: set[Acl], copies: Mapping[str, TopicState]) -> None:
+    async def _sync_acls(self, theirs: set[Acl], copies: Mapping[str, TopicState]) -> None:
         ours, memory = set(await self._admin.acls()), self._memory
         # A promotion that came before these ACLs were read must be known.
-        await self._check_current()
-        handed = rules.handed_over(theirs, ours, self._promoted(), copies)
+        await self._confirm_still_active()
+        handed = rules.acls_of_migrated_apps(theirs, ours, self._promoted(), copies)
         wanted = rules.wanted_acls(theirs, ours, handed, copies)
         # This has the ACLs that stand for one with a prefix, too.
         granted = theirs | rules.wanted_acls(theirs, set(), handed, copies)
         memory.acls = (memory.acls | wanted) - handed
         # A copy outlives its source's topic. Without its denials, an ACL with * would open it.
-        kept = {acl for acl in memory.acls & ours if acl.deny and not rules.is_followed(acl, copies)}
+        kept = {acl for acl in memory.acls & ours if acl.deny and not rules.should_mirror_acl(acl, copies)}
         new, revoked = sorted(wanted - ours), sorted((memory.acls & ours) - granted - kept)
         memory.writers = (memory.writers - ours - wanted) | {
             acl for acl in revoked if not acl.deny and acl.operation in ("write", "all")
@@ -477,8 +491,10 @@ class Sync:
             (DENIED, {acl for acl in wanted if acl.deny and acl.operation in ("write", "all")}),
         ):
             for acl in acls:
-                if rules.is_followed(acl, copies):
-                    self._note(text, f"{acl.principal} {acl.operation} {acl.resource} {acl.name}{'*' * acl.prefixed}")
+                if rules.should_mirror_acl(acl, copies):
+                    self._add_note(
+                        text, f"{acl.principal} {acl.operation} {acl.resource} {acl.name}{'*' * acl.prefixed}"
+                    )
         memory.acls &= granted | kept
 
 

@@ -12,12 +12,12 @@ from typing import assert_never, get_args
 
 import msgspec
 
-from logeion.host import allowance
+from logeion.host import cpu_and_memory_limits
 from logeion.wire.errors import NotControllerError
 
 from .. import messages as m
 from ..component import handles
-from ..kinds import EACH_NODE, KINDS, OWN_PROCESS, WHILE_NEEDED, placed
+from ..kinds import EACH_NODE, KINDS, OWN_PROCESS, WHILE_NEEDED, kinds_with_placement
 from ..lanes.alarm import Alarm
 from ..lanes.bind import bind
 from ..lanes.cluster_port import HostPort
@@ -30,7 +30,7 @@ from ..metadata.image import MetadataImage
 from ..runtime.output.log_limit import LogLimit
 from ..runtime.shell import Shell
 from ..settings import log_levels
-from ..settings.addresses import advertised, parse_address
+from ..settings.addresses import advertised_host_port, parse_address
 from ..settings.container import list_security_warnings
 from ..settings.resources import LOGGER
 from ..storage import identity
@@ -47,7 +47,7 @@ from .http.view import NodeView
 from .leader_lookups import LeaderLookups
 from .machine import events
 from .machine.companions import QUEUES_MAX
-from .machine.full_disk import hand_over
+from .machine.full_disk import build_handover_request
 from .machine.leaders import find_leader
 from .machine.local import LEADER
 from .machine.machine import NodeMachine
@@ -59,17 +59,17 @@ from .monitor.inspector import Inspector
 from .monitor.service import Monitor
 from .pinger import Pinger
 from .repair.service import Repairs
-from .specs import start_actor, start_worker, stop_actor
-from .voter_lanes import voter_lanes
+from .specs import start_actor_message, start_worker_message, stop_actor_message
+from .voter_lanes import make_voter_lane_pool
 
 log: logging.Logger = logging.getLogger(__name__)
 
 # A node with more partitions logs only the starts that follow a crash.
 NAMED_MAX = 1_000
-PROCESSES = placed(*OWN_PROCESS)
+PROCESSES = kinds_with_placement(*OWN_PROCESS)
 
 
-def _peer(lane: Lane) -> m.Hello:
+def _peer_hello(lane: Lane) -> m.Hello:
     assert lane.peer is not None, "an accepted lane begins with its peer's Hello"
     return lane.peer
 
@@ -85,36 +85,38 @@ class NodeShell(Shell):
         self.data_dir: Path = Path(spec.data_dir)
         files = self.system.files
         new_id = self.system.new_id().replace("-", "")
-        self.identity: identity.Identity = identity.load(self.data_dir, spec.node, new_id, files)
+        self.identity: identity.Identity = identity.load_or_create(self.data_dir, spec.node, new_id, files)
         # The port is bound now, so that its address can be announced. HTTP is served later.
         self.admin: AdminPort = await self.open_admin_port()
         voters = self.config.voters()
-        cores, memory = allowance()
+        cores, memory = cpu_and_memory_limits()
         self.machine: NodeMachine = NodeMachine(
             spec.node,
-            starts_max=self.config.starts(cores),
-            workers_max=self.config.workers(cores, memory),
-            heartbeat_s=self.config.rhythm()[0],
+            starts_max=self.config.max_concurrent_starts(cores),
+            workers_max=self.config.max_workers(cores, memory),
+            heartbeat_s=self.config.heartbeat_and_session_s()[0],
             voters=sorted(voters),
             first_incarnation=self.system.now_ms() * 1_000,
             image=MetadataImage(self.config.topic_defaults(), self.spec.node),
-            coordinators_max=self.config.groups.coordinators_max or self.config.memory().groups,
+            coordinators_max=self.config.groups.coordinators_max or self.config.memory_budget().max_groups,
             queues_max=self.config.groups.coordinators_max or QUEUES_MAX,
-            on_news=lambda image, record: self.monitor.chronicle.record(image, record),
+            on_news=lambda image, record: self.monitor.chronicle.on_metadata_record(image, record),
         )
         # Events that have come while another one is dealt with.
         self._events: deque[events.AnyEvent] = deque()
         self._stepping = self._concluding = self._stopped = False
         self._boot_id, self._mount_id = files.boot_id(), files.mount_id(str(self.data_dir))
         # The same for as long as this Supervisor lives: a Node that restarts is not a broker that restarts.
-        self._incarnation = f"{self.identity.directory_id}:{self._boot_id}:{self.system.tree()}"
-        self._clean = clean_shutdown.take(self.data_dir, self.identity.directory_id, files)
+        self._incarnation = f"{self.identity.directory_id}:{self._boot_id}:{self.system.supervisor_id()}"
+        self._clean = clean_shutdown.consume_marker(self.data_dir, self.identity.directory_id, files)
         self._killed = False
         # The log levels that were set at run time, as Node last told its processes; None until they are known.
         self._levels: dict[str, str] | None = None
         # The same for the kinds that run only while they are needed.
         self._needed: list[str] | None = None
-        self._while_needed = [KINDS[kind] for kind in placed(WHILE_NEEDED) if self.config.runs(kind)]
+        self._while_needed = [
+            KINDS[kind] for kind in kinds_with_placement(WHILE_NEEDED) if self.config.runs_actor_kind(kind)
+        ]
         self._lanes: dict[str, Lane] = {}
         # The AwaitReady requests: lane, request number, and how many nodes must be in the cluster.
         self._awaiting: list[tuple[Lane, int, int]] = []
@@ -132,7 +134,7 @@ class NodeShell(Shell):
         self._disk = DiskWatch(self.system, spec.run_dir, hung_s, needed=lambda: bool(self.machine.beats.voters))
         self._pinger = Pinger(self.system, self._step)
         for table in self.machine.tables:
-            table.activity = self._pinger.activity
+            table.activity = self._pinger.process_activity
         self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes)
         self.repairs: Repairs = Repairs(self, self.monitor, self._step)
         self._inspector = Inspector(self, self.machine, self._lanes)
@@ -142,7 +144,7 @@ class NodeShell(Shell):
             self.system,
             self.config,
             self.machine,
-            tell=lambda nodes: self._do(events.ToGateways(message=m.CutOffJudged(nodes=nodes))),
+            tell=lambda nodes: self._run_effect(events.ToGateways(message=m.CutOffJudged(nodes=nodes))),
             fault_cuts=self._injector.cuts_link_to,
         )
         self._listeners = [self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)]
@@ -150,17 +152,17 @@ class NodeShell(Shell):
         self._detours: LanePool[int] | None = None
         if voters:
             self._hosts = self.open_cluster_port()
-            self._detours = voter_lanes(self.system, lambda: {**voters, **self.machine.image.voters})
+            self._detours = make_voter_lane_pool(self.system, lambda: {**voters, **self.machine.image.voters})
         self._controller_lane = ControllerLane(
             self.system,
             spec.run_dir,
             step=self._step,
             image=lambda: self.machine.image,
             applied=lambda: self.machine.state.applied,
-            registration=self._registration,
+            registration=self._build_registration,
         )
         self.tell_supervisor(m.ListActors())
-        self.admin.when_asked(self.loop, self._serve_http)
+        self.admin.defer_until_first_client(self.loop, self._serve_http)
 
     async def open_admin_port(self) -> AdminPort:
         """Bind the port of the admin HTTP, the same one again after a restart."""
@@ -168,8 +170,8 @@ class NodeShell(Shell):
         self._guard = open_guard(self.config, self.data_dir)
         file = PortFile(self.spec.run_dir / "admin-port", shared=False)
         tls = http_context(self.config) if http.cert_file else None
-        admin = AdminPort(http.bind, await file.settle(http.bind, http.port, first=True), tls)
-        file.keep(admin.port)
+        admin = AdminPort(http.bind, await file.choose_port(http.bind, http.port, first=True), tls)
+        file.save_port(admin.port)
         return admin
 
     def open_cluster_port(self) -> HostPort:
@@ -177,8 +179,10 @@ class NodeShell(Shell):
         system, run_dir, cluster = self.system, self.spec.run_dir, self.config.cluster
         lookups = LeaderLookups(self.loop, self.machine.state)
         parts = {m.MONITOR: self.monitor, m.REPAIR: self.repairs, m.STEERING: self.steering, m.LEADERS: lookups}
-        self._listeners += (system.listen(socket_path(run_dir, name), part.accept) for name, part in parts.items())
-        return HostPort(system.loop, bind([cluster.bind], cluster.port), run_dir, system.secret(), system.tls())
+        self._listeners += (system.listen(socket_path(run_dir, name), part.accept_lane) for name, part in parts.items())
+        return HostPort(
+            system.loop, bind([cluster.bind], cluster.port), run_dir, system.cluster_secret(), system.cluster_tls()
+        )
 
     async def stop(self) -> None:
         """Close all lanes and ports, and mark the stop as clean if all actors have ended well."""
@@ -200,12 +204,12 @@ class NodeShell(Shell):
         self._disk.cancel_tasks()
         self._cut_off.cancel_tasks()
         if not self._killed and not self.machine.state.actors:
-            clean_shutdown.leave(self.data_dir, self.identity.directory_id, self.system.files)
+            clean_shutdown.sync_and_write_marker(self.data_dir, self.identity.directory_id, self.system.files)
 
-    def on_supervisor(self, message: m.AnyMessage) -> None:
+    def on_supervisor_message(self, message: m.AnyMessage) -> None:
         """Handle a message of the Supervisor."""
         if isinstance(message, (m.ActorsListed, m.ActorStarted, m.ActorExited)):
-            self.steering.note(message)
+            self.steering.on_actor_report(message)
             self._step(message)
         if isinstance(message, m.ActorsListed):
             # A new lane begins with a list, and the old lane may have lost a message.
@@ -220,87 +224,87 @@ class NodeShell(Shell):
             self._stepping = True
             try:
                 while self._events:
-                    self._take(self._events.popleft())
+                    self._process_event(self._events.popleft())
             finally:
                 self._stepping = False
 
-    def _take(self, event: events.AnyEvent) -> None:
+    def _process_event(self, event: events.AnyEvent) -> None:
         for effect in self.machine.step(event, self.loop.time()):
-            self._do(effect)
+            self._run_effect(effect)
         if not self._concluding:
             self._concluding = True
-            self.loop.call_soon(self._conclude)
+            self.loop.call_soon(self._finish_event_batch)
         if isinstance(event, events.BeatAnswered):
-            self._cut_off.heartbeat_answered()
+            self._cut_off.on_heartbeat_response()
         if isinstance(event, m.Committed) and self.machine.state.caught_up:
-            self.monitor.chronicle.members(self.machine.image, self.machine.state.quorum_leader)
-            self._note_levels()
-            self._sweeper.committed(event, self.machine.state)
-            self._injector.metadata_changed()
+            self.monitor.chronicle.record_membership_changes(self.machine.image, self.machine.state.quorum_leader)
+            self._broadcast_log_levels()
+            self._sweeper.on_metadata_committed(event, self.machine.state)
+            self._injector.on_metadata_changed()
         if self.machine.image.cluster_id not in ("", self.identity.cluster_id):
-            self.identity = identity.joined(
+            self.identity = identity.adopt_cluster_id(
                 self.data_dir, self.identity, self.machine.image.cluster_id, self.system.files
             )
         if self.machine.state.caught_up and not self._swept:
             self._swept = True
-            self._sweeper.spawn(self._sweeper.sweep(self.machine.state))
+            self._sweeper.spawn(self._sweeper.remove_stale_directories(self.machine.state))
 
-    def _conclude(self) -> None:
+    def _finish_event_batch(self) -> None:
         """Once for all events of a turn of the loop: set the timer, and tell that the node is ready."""
         self._concluding = False
         if self._stopped:
             return
-        self._alarm.move(self.machine.deadline)
+        self._alarm.reschedule(self.machine.deadline)
         if self.machine.state.caught_up:
-            self._note_needed()
+            self._report_needed_actors()
         if not self._ready and self.machine.readiness.ready:
             self._ready = True
             log.info("ready node=%d partitions=%d", self.spec.node, len(self.machine.state.locals))
         if self._awaiting:
-            self._answer_ready()
+            self._reply_to_ready_waiters()
 
-    def _note_levels(self) -> None:
+    def _broadcast_log_levels(self) -> None:
         levels = self.machine.image.configs_of(LOGGER, str(self.spec.node))
         if levels != self._levels:
             self._levels = dict(levels)
-            log_levels.put(self.config.log.level, levels)
+            log_levels.apply_levels(self.config.log.level, levels)
             message = m.LogLevels(levels=self._levels)
             self.tell_supervisor(message)
             for lane in self._lanes.values():
                 if lane.peer is not None and lane.peer.kind not in WORKER_KINDS:
                     lane.tell(message)
 
-    def _note_needed(self) -> None:
+    def _report_needed_actors(self) -> None:
         needed = [kind.name for kind in self._while_needed if kind.needed(self.machine.image)]
         if needed != self._needed:
             self._needed = needed
             self.tell_supervisor(m.KeepActors(kinds=needed))
 
-    def _do(self, effect: events.AnyEffect) -> None:
+    def _run_effect(self, effect: events.AnyEffect) -> None:
         match effect:
             case events.StartWorker():
-                self.tell_supervisor(start_worker(self.spec, effect))
+                self.tell_supervisor(start_worker_message(self.spec, effect))
             case events.ToWorker():
-                self._tell_worker(effect)
+                self._send_to_worker(effect)
             case events.Stop():
                 if effect.force:
                     log.warning("killing %s: %s", effect.actor, effect.reason)
-                self.tell_supervisor(stop_actor(effect))
+                self.tell_supervisor(stop_actor_message(effect))
             case events.Hung():
-                self._inspector.errors.note(
+                self._inspector.errors.record_error(
                     effect.actor, "killed because it gave no sign of life", self.system.now_ms()
                 )
             case events.Ended():
-                self.monitor.chronicle.exited(effect.exit, self.loop.time(), wanted=effect.wanted)
+                self.monitor.chronicle.on_actor_exited(effect.exit, self.loop.time(), wanted=effect.wanted)
                 # A stop is clean only if nothing has to be killed.
                 if self.machine.gateways.leaving and effect.exit.status != 0:
                     self._killed = True
             case m.ListActors():
                 self.tell_supervisor(effect)
             case m.GrantEpochs() | m.ReplicasDown():
-                self._controller_lane.ask(effect)
+                self._controller_lane.send_request(effect)
             case m.LimitReached():
-                self._note_limit(effect)
+                self._record_limit_report(effect)
             case events.Register():
                 self._controller_lane.register()
             case events.ToGateways():
@@ -313,17 +317,17 @@ class NodeShell(Shell):
                 if lane is not None:
                     lane.tell(effect.message)
             case events.SendPing():
-                excused = self._injector.excuses(effect.actor)
+                excused = self._injector.is_paused_by_operator(effect.actor)
                 self._pinger.ping(None if excused else self._lane_to(effect.actor, effect.incarnation), effect)
             case events.Beat():
-                self._beat(effect)
+                self._send_heartbeat(effect)
             case events.Drained():
                 lane, request = self._draining.pop(effect.request)
                 lane.reply(request, m.Done())
             case events.Mend():
-                self.repairs.mend(effect)
+                self.repairs.start_repair(effect)
             case events.RemoveDirectory():
-                self._sweeper.remove(effect)
+                self._sweeper.queue_removal(effect)
             case _:
                 assert_never(effect)
 
@@ -331,17 +335,17 @@ class NodeShell(Shell):
         lane = self._lanes.get(actor)
         return lane if lane is not None and lane.peer is not None and lane.peer.incarnation == incarnation else None
 
-    def _beat(self, effect: events.Beat) -> None:
+    def _send_heartbeat(self, effect: events.Beat) -> None:
         if self._disk.hung:
             # Without heartbeats, the Controller fences this node.
-            self._do(events.ToGateways(message=m.DiskHangs()))
+            self._run_effect(events.ToGateways(message=m.DiskHangs()))
         elif effect.voter is None or self._detours is None:
-            self._controller_lane.beat(effect)
+            self._controller_lane.send_heartbeat(effect)
         else:
-            on_reply = partial(self._controller_lane.on_beaten, effect.attempt)
+            on_reply = partial(self._controller_lane.on_heartbeat_response, effect.attempt)
             self._detours.call(effect.voter, effect.message, on_reply, BEAT_S)
 
-    def _tell_worker(self, order: events.ToWorker) -> None:
+    def _send_to_worker(self, order: events.ToWorker) -> None:
         lane, what = self._lane_to(order.worker, order.incarnation), order.what
         if lane is None:
             return  # the lane has just closed: the worker lists its actors on the next lane
@@ -350,15 +354,15 @@ class NodeShell(Shell):
             if what.force:
                 wanted = self.machine.is_stopping(what.actor)
                 log.log(usual if wanted else logging.WARNING, "killing %s: %s", what.actor, what.reason)
-            lane.tell(stop_actor(what))
+            lane.tell(stop_actor_message(what))
             return
         level = logging.INFO if what.restarts else logging.DEBUG if m.UPKEEP in what.configs else usual
         log.log(
             level, "starting %s epoch=%s incarnation=%d in %s", what.actor, what.epoch, what.incarnation, order.worker
         )
-        lane.tell(start_actor(self.spec, what))
+        lane.tell(start_actor_message(self.spec, what))
 
-    def _registration(self) -> m.RegisterNode:
+    def _build_registration(self) -> m.RegisterNode:
         addresses = self.machine.gateways.addresses
         host, port = parse_address(addresses[0], 0) if addresses else (self.config.listeners.bind[0], 0)
         if self.config.listeners.advertise:
@@ -380,62 +384,65 @@ class NodeShell(Shell):
             features=OFFERED_WITH_STORE if self.config.tiering.on else OFFERED,
             listener=self.config.listeners.label,
             more_listeners={
-                listener.label: parse_address(advertised(listener), 0) for listener in self.config.listeners.more
+                listener.label: parse_address(advertised_host_port(listener), 0)
+                for listener in self.config.listeners.more
             },
         )
 
     # The actors of this host
 
     def _on_lane(self, lane: Lane) -> None:
-        peer = _peer(lane)
+        peer = _peer_hello(lane)
         if peer.kind == "node":
-            self.monitor.offsets.accept(lane)
+            self.monitor.offsets.accept_lane(lane)
             return
-        self.accept(lane)
+        self.accept_lane(lane)
         self._lanes[peer.actor] = lane
         if self._levels is not None and peer.kind not in WORKER_KINDS:
             lane.tell(m.LogLevels(levels=self._levels))
         known = self.machine.fixed.get(peer.actor)
         if peer.kind in PROCESSES:
-            self._injector.greeted(peer.actor)
-            self._inspector.greeted(peer)
+            self._injector.on_process_connected(peer.actor)
+            self._inspector.on_process_connected(peer)
             if known.pid != peer.pid if known is not None else peer.kind == WORKER:
                 self.tell_supervisor(m.ListActors())
         self._step(peer)
 
     @handles(*get_args(events.OfSender))
-    def _said(self, lane: Lane, request: int, message: events.OfSender) -> None:
-        peer = _peer(lane)
-        self.steering.note(message)
+    def _on_actor_message(self, lane: Lane, request: int, message: events.OfSender) -> None:
+        peer = _peer_hello(lane)
+        self.steering.on_actor_report(message)
         self._step(events.Said(actor=peer.actor, incarnation=peer.incarnation, message=message))
 
     @handles(m.StateChanged)
-    def _state_changed(self, lane: Lane, request: int, message: m.StateChanged) -> None:
-        peer = _peer(lane)
+    def _on_state_changed(self, lane: Lane, request: int, message: m.StateChanged) -> None:
+        peer = _peer_hello(lane)
         if peer.kind in PROCESSES:
-            self._inspector.note_state(peer.actor, message.state)
+            self._inspector.record_state(peer.actor, message.state)
         if message.state == "running":
-            self.monitor.chronicle.running(peer.actor, self.loop.time())
+            self.monitor.chronicle.on_actor_running(peer.actor, self.loop.time())
         if message.cause:
             level = logging.WARNING if message.state == "failed" else logging.DEBUG
             log.log(level, "%s is %s: %s", peer.actor, message.state, message.cause)
         self._step(events.Reported(actor=peer.actor, incarnation=peer.incarnation, change=message))
 
     @handles(m.PartitionWanted, m.LogReport, m.Suspect)
-    def _for_machine(self, lane: Lane, request: int, message: m.PartitionWanted | m.LogReport | m.Suspect) -> None:
+    def _forward_to_machine(
+        self, lane: Lane, request: int, message: m.PartitionWanted | m.LogReport | m.Suspect
+    ) -> None:
         self._step(message)
 
     @handles(m.GroupChanged)
-    def _group_changed(self, lane: Lane, request: int, message: m.GroupChanged) -> None:
-        self.monitor.chronicle.group(message)
+    def _on_group_changed(self, lane: Lane, request: int, message: m.GroupChanged) -> None:
+        self.monitor.chronicle.on_group_changed(message)
 
     @handles(m.RebalanceCaused)
     def _on_rebalance(self, lane: Lane, request: int, message: m.RebalanceCaused) -> None:
-        self.monitor.chronicle.note_rebalance(message)
+        self.monitor.chronicle.record_rebalance(message)
 
     @handles(m.OffsetsExpired)
     def _on_offsets_expired(self, lane: Lane, request: int, message: m.OffsetsExpired) -> None:
-        self.monitor.chronicle.note_expiry(message)
+        self.monitor.chronicle.record_offset_expiry(message)
 
     @handles(m.OffsetsMissed)
     def _on_offsets_missed(self, lane: Lane, request: int, message: m.OffsetsMissed) -> None:
@@ -445,11 +452,13 @@ class NodeShell(Shell):
     async def _on_gather_logs(self, lane: Lane, request: int, message: m.GatherLogs) -> m.Message:
         if message.gaps:
             return await self.monitor.offsets.gather_gaps(message.topics)
-        return m.LogsDescribed(logs=list((await self.monitor.offsets.logs(message.topics, background=True)).values()))
+        return m.LogsDescribed(
+            logs=list((await self.monitor.offsets.gather_log_ends(message.topics, background=True)).values())
+        )
 
     @handles(m.DescribeSyncs)
     async def _describe_syncs(self, lane: Lane, request: int, message: m.DescribeSyncs) -> m.Message:
-        workers = await self.monitor.offsets.syncs()
+        workers = await self.monitor.offsets.gather_sync_times()
         return m.SyncsDescribed(usual_s=max((worker.usual_s for worker in workers.values()), default=0.0))
 
     @handles(m.JobsDeleted)
@@ -457,18 +466,18 @@ class NodeShell(Shell):
         self.monitor.chronicle.on_jobs_deleted(message)
 
     @handles(m.LimitReached)
-    def _limit_reached(self, lane: Lane, request: int, message: m.LimitReached) -> None:
-        self._note_limit(message)
+    def _on_limit_reached(self, lane: Lane, request: int, message: m.LimitReached) -> None:
+        self._record_limit_report(message)
 
-    def _note_limit(self, report: m.LimitReached) -> None:
-        warning = self._blocking_limits.reached(report, self.loop.time())
-        if warning and self._log_limit.due("", report.setting):
+    def _record_limit_report(self, report: m.LimitReached) -> None:
+        warning = self._blocking_limits.on_limit_reached(report, self.loop.time())
+        if warning and self._log_limit.should_log("", report.setting):
             log.warning("%s", warning)
 
     @handles(m.DescribeLimits)
     async def _describe_limits(self, lane: Lane, request: int, message: m.DescribeLimits) -> m.Message:
         certificates, workers = await asyncio.gather(
-            self._certificates.warnings(), self.monitor.offsets.processes("worker", m.DescribeLogs(warnings=True))
+            self._certificates.warnings(), self.monitor.offsets.query_processes("worker", m.DescribeLogs(warnings=True))
         )
         of_workers = [text for answer in workers.values() for text in answer.warnings]
         of_node = list_security_warnings(self.config) + self._blocking_limits.warnings(self.loop.time())
@@ -476,31 +485,31 @@ class NodeShell(Shell):
         return m.LimitsDescribed(warnings=of_node + certificates + of_workers, disk_full=disk_full)
 
     @handles(m.ErrorLogged)
-    def _error_logged(self, lane: Lane, request: int, message: m.ErrorLogged) -> None:
-        self._inspector.errors.logged(message)
+    def _on_error_logged(self, lane: Lane, request: int, message: m.ErrorLogged) -> None:
+        self._inspector.errors.on_error_logged(message)
 
     @handles(m.FindLeader)
     def _find_leader(self, lane: Lane, request: int, message: m.FindLeader) -> m.Message:
         return find_leader(self.machine.state, message)
 
     @handles(m.ReadFailed)
-    def _read_failed(self, lane: Lane, request: int, message: m.ReadFailed) -> None:
-        self.repairs.suspect((message.topic_id, message.partition), message.offset)
+    def _on_read_failed(self, lane: Lane, request: int, message: m.ReadFailed) -> None:
+        self.repairs.scrub_now((message.topic_id, message.partition), message.offset)
 
     @handles(m.Drain)
-    def _drain(self, lane: Lane, request: int, message: m.Drain) -> None:
+    def _on_drain(self, lane: Lane, request: int, message: m.Drain) -> None:
         number = next(self._drains)
         self._draining[number] = (lane, request)
         log.info("draining")
-        self._injector.heal()
+        self._injector.end_all_faults()
         self._step(events.DrainAsked(request=number, timeout_s=message.timeout_ms / 1000))
 
     @handles(m.Ping)
-    def _pong(self, lane: Lane, request: int, message: m.Ping) -> m.Pong:
+    def _on_ping(self, lane: Lane, request: int, message: m.Ping) -> m.Pong:
         return m.Pong()
 
     @handles(m.InjectActorFault, m.Steer)
-    def _steer(self, lane: Lane, request: int, message: m.InjectActorFault | m.Steer) -> None:
+    def _forward_to_steering(self, lane: Lane, request: int, message: m.InjectActorFault | m.Steer) -> None:
         self.steering.dispatch(lane, request, message)
 
     @handles(m.AwaitSweep)
@@ -510,43 +519,47 @@ class NodeShell(Shell):
     @handles(m.AwaitReady)
     def _await_ready(self, lane: Lane, request: int, message: m.AwaitReady) -> None:
         self._awaiting.append((lane, request, message.nodes))
-        self._answer_ready()
+        self._reply_to_ready_waiters()
 
     @handles(m.DiskFull)
-    def _hand_over(self, lane: Lane, request: int, full: m.DiskFull) -> None:
+    def _on_disk_full(self, lane: Lane, request: int, full: m.DiskFull) -> None:
         """Ask the other voters, because this host's Controller has the same disk. The leader repeats its report."""
-        wish = hand_over(self.machine.image, self.spec.node, self.machine.state.broker_epoch, full)
+        wish = build_handover_request(self.machine.image, self.spec.node, self.machine.state.broker_epoch, full)
         if wish is not None and self._detours is not None:
             for voter in self.machine.beats.voters:
                 self._detours.call(voter, wish, lambda reply: None, BEAT_S)
 
     @handles(m.AlterPartition)
-    def _alter(self, lane: Lane, request: int, message: m.AlterPartition) -> None:
+    def _relay_alter_partition(self, lane: Lane, request: int, message: m.AlterPartition) -> None:
         """Relay a leader's ISR proposal to the Controller, with this node's broker epoch."""
         epoch = self.machine.state.broker_epoch
         if epoch is None:
             lane.reply(request, m.Refused(code=NotControllerError.code, reason="this node is not registered"))
         else:
             proposal = msgspec.structs.replace(message, node=self.spec.node, broker_epoch=epoch)
-            self.machine.beats.stay_home()
-            self._controller_lane.relay(lane, request, proposal)
+            self.machine.beats.pin_to_local_controller()
+            self._controller_lane.relay_isr_proposal(lane, request, proposal)
 
     def on_lane_closed(self, lane: Lane, reason: str) -> None:
-        peer = _peer(lane)
+        peer = _peer_hello(lane)
         self._awaiting = [waiting for waiting in self._awaiting if waiting[0] is not lane]
         if self._lanes.get(peer.actor) is not lane:
             return
         del self._lanes[peer.actor]
         if peer.kind in PROCESSES:
-            self._inspector.note_state(peer.actor, "starting")
+            self._inspector.record_state(peer.actor, "starting")
         self._step(events.Parted(actor=peer.actor, incarnation=peer.incarnation))
 
-    def _answer_ready(self) -> None:
-        optional = [kind for kind in placed(EACH_NODE) if KINDS[kind].optional and self.config.runs(kind)]
+    def _reply_to_ready_waiters(self) -> None:
+        optional = [
+            kind
+            for kind in kinds_with_placement(EACH_NODE)
+            if KINDS[kind].optional and self.config.runs_actor_kind(kind)
+        ]
         if not all(self._inspector.is_running(f"{kind}/{self.spec.node}") for kind in optional):
             return
         readiness, now = self.machine.readiness, self.loop.time()
-        answered = [waiting for waiting in self._awaiting if readiness.may_announce(waiting[2], now)]
+        answered = [waiting for waiting in self._awaiting if readiness.may_announce_ready(waiting[2], now)]
         if not answered:
             return
         image = self.machine.image

@@ -53,7 +53,7 @@ class ControllerLane(Component):
         self._registration = registration
         # The heartbeats suffice to find a hung Controller soon. A Controller that waits for a quorum answers no
         # heartbeat either, but does answer the ping.
-        self._suspicion = Suspicion(self.loop, self._suspect)
+        self._suspicion = Suspicion(self.loop, self._on_suspect)
         self._relays = 0
         self._lane = MetadataLane(
             self.loop,
@@ -79,15 +79,15 @@ class ControllerLane(Component):
     def _on_registered(self, reply: m.AnyMessage | LaneError) -> None:
         if isinstance(reply, m.NodeRegistered):
             self._step(reply)
-        elif _code(reply) == BrokerNotAvailableError.code:
-            self.after(LONGEST_S, self.register)
+        elif _error_code(reply) == BrokerNotAvailableError.code:
+            self.call_later(LONGEST_S, self.register)
         elif self._lane.lane is not None:
             log.warning("the controller did not register this node: %s", reply)
-            self.after(REGISTER_AGAIN_S, self.register)
+            self.call_later(REGISTER_AGAIN_S, self.register)
 
-    def ask(self, message: m.GrantEpochs | m.ReplicasDown) -> None:
+    def send_request(self, message: m.GrantEpochs | m.ReplicasDown) -> None:
         """Send a request. The answer or the failure becomes an event, never before this returns."""
-        self.call(message, partial(self._on_answer, message), REQUEST_S)
+        self.call(message, partial(self._on_response, message), REQUEST_S)
 
     def call(self, message: m.Message, on_reply: OnReply, timeout_s: float) -> None:
         """Ask this host's Controller; without a lane the answer is an error."""
@@ -97,11 +97,11 @@ class ControllerLane(Component):
         else:
             self._suspicion.call(lane, message, on_reply=on_reply, timeout_s=timeout_s)
 
-    def _suspect(self, message: m.Message) -> None:
+    def _on_suspect(self, message: m.Message) -> None:
         if isinstance(message, m.Suspect):
             self._step(message)
 
-    def _on_answer(self, request: m.GrantEpochs | m.ReplicasDown, reply: m.AnyMessage | LaneError) -> None:
+    def _on_response(self, request: m.GrantEpochs | m.ReplicasDown, reply: m.AnyMessage | LaneError) -> None:
         if isinstance(reply, m.EpochsGranted | m.Recorded):
             self._step(reply)
             return
@@ -109,33 +109,33 @@ class ControllerLane(Component):
             log.warning("no leader epochs granted: %s", reply)
         else:
             log.warning("the controller was not told of replicas that are down: %s", reply)
-        self._step(AskFailed(request=request, code=_code(reply)))
+        self._step(AskFailed(request=request, code=_error_code(reply)))
 
-    def on_beaten(self, attempt: int, reply: m.AnyMessage | LaneError) -> None:
+    def on_heartbeat_response(self, attempt: int, reply: m.AnyMessage | LaneError) -> None:
         """Turn a heartbeat's result into an event, whichever way the heartbeat went."""
         if isinstance(reply, m.HeartbeatAnswered):
             self._step(BeatAnswered(attempt=attempt, may_stop=reply.may_stop))
         elif not isinstance(reply, LaneTimeout):
-            self._step(BeatFailed(attempt=attempt, code=_code(reply)))
+            self._step(BeatFailed(attempt=attempt, code=_error_code(reply)))
 
-    def beat(self, effect: Beat) -> None:
+    def send_heartbeat(self, effect: Beat) -> None:
         """Send a heartbeat by this host's Controller."""
-        self.call(effect.message, partial(self.on_beaten, effect.attempt), BEAT_S)
+        self.call(effect.message, partial(self.on_heartbeat_response, effect.attempt), BEAT_S)
 
-    def relay(self, lane: Lane, request: int, message: m.AlterPartition) -> None:
+    def relay_isr_proposal(self, lane: Lane, request: int, message: m.AlterPartition) -> None:
         """Pass a partition's proposal on, and the answer back."""
         if self._relays >= RELAYS_MAX:
             lane.reply(request, m.Refused(code=NotControllerError.code, reason=f"{RELAYS_MAX} proposals are under way"))
             return
         self._relays += 1
-        self.call(message, partial(self._on_relayed, lane, request), RELAY_S)
+        self.call(message, partial(self._on_relay_response, lane, request), RELAY_S)
 
-    def _on_relayed(self, lane: Lane, request: int, reply: m.AnyMessage | LaneError) -> None:
+    def _on_relay_response(self, lane: Lane, request: int, reply: m.AnyMessage | LaneError) -> None:
         self._relays -= 1
         if isinstance(reply, m.PartitionAltered):
             lane.reply(request, reply)
             return
-        if _code(reply) == StaleBrokerEpochError.code:
+        if _error_code(reply) == StaleBrokerEpochError.code:
             self._step(Stale())
         if isinstance(reply, RefusedError):
             lane.reply(request, m.Refused(code=reply.code, reason=reply.reason, leader_epoch=reply.leader_epoch))
@@ -143,6 +143,6 @@ class ControllerLane(Component):
             lane.reply(request, m.Refused(code=NotControllerError.code, reason=f"no controller answers: {reply}"))
 
 
-def _code(reply: m.AnyMessage | LaneError) -> int:
+def _error_code(reply: m.AnyMessage | LaneError) -> int:
     """Kafka's code of a refusal; 0 if there was no answer."""
     return reply.code if isinstance(reply, RefusedError) else 0

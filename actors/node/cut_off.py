@@ -40,18 +40,18 @@ class CutOffWatch(Component):
         self._system, self._machine = system, machine
         self._tell, self._fault_cuts = tell, fault_cuts
         self._configured = config.voters()
-        self._session_s = config.rhythm()[1]
+        self._session_s = config.heartbeat_and_session_s()[1]
         self._answered_at = self.loop.time()
         self._cut_off = False
         if self._configured:
-            self.spawn(self._watch())
+            self.spawn(self._watch_heartbeats())
 
-    def heartbeat_answered(self) -> None:
+    def on_heartbeat_response(self) -> None:
         """The quorum's leader has answered, so this node is not cut off."""
         self._answered_at = self.loop.time()
-        self._serve_again()
+        self._resume_serving()
 
-    def _serve_again(self) -> None:
+    def _resume_serving(self) -> None:
         if self._cut_off:
             self._cut_off = False
             log.info("this node reaches other nodes again, and serves clients")
@@ -69,7 +69,7 @@ class CutOffWatch(Component):
         # Each time, because a Gateway may have restarted.
         self._tell(sorted(unreachable))
 
-    async def _watch(self) -> None:
+    async def _watch_heartbeats(self) -> None:
         while True:
             answered_at = self._answered_at
             await asyncio.sleep(self._session_s)
@@ -81,8 +81,8 @@ class CutOffWatch(Component):
         while self._answered_at == answered_at and (self._cut_off or self._machine.gateways.addresses):
             next_round = self.loop.time() + CONNECT_S
             voters = set(self._machine.image.voters or self._configured)
-            addresses = self._addresses(voters)
-            probes = {node: self.spawn(self._reaches(node, address)) for node, address in addresses.items()}
+            addresses = self._addresses_to_probe(voters)
+            probes = {node: self.spawn(self._can_reach(node, address)) for node, address in addresses.items()}
             failed = {node for node, probe in probes.items() if not await probe}
             if self._answered_at != answered_at:
                 return
@@ -91,10 +91,10 @@ class CutOffWatch(Component):
             if is_cut_off(addresses.keys(), voters, unreachable):
                 self._send_clients_away(unreachable)
             else:
-                self._serve_again()
+                self._resume_serving()
             await asyncio.sleep(max(0.0, next_round - self.loop.time()))
 
-    def _addresses(self, voters: set[int]) -> dict[int, tuple[str, int]]:
+    def _addresses_to_probe(self, voters: set[int]) -> dict[int, tuple[str, int]]:
         """The cluster ports of this node, the voters, and the other nodes that were not fenced."""
         image = self._machine.image
         registered = {node: (broker.cluster_host, broker.cluster_port) for node, broker in image.brokers.items()}
@@ -102,7 +102,7 @@ class CutOffWatch(Component):
         counted = voters | (image.brokers.keys() - image.fenced) | {self._machine.beats.node}
         return {node: address for node, address in known.items() if node in counted}
 
-    async def _reaches(self, node: int, address: tuple[str, int]) -> bool:
+    async def _can_reach(self, node: int, address: tuple[str, int]) -> bool:
         if node == self._machine.beats.node:
             return True
-        return not self._fault_cuts(node) and await self._system.reaches_host(*address)
+        return not self._fault_cuts(node) and await self._system.can_reach_host(*address)

@@ -18,12 +18,12 @@ class LeaderLookups(Component):
         self._node_state = node_state
 
     @handles(FindLeaders)
-    def _find(self, lane: Lane, request: int, message: FindLeaders) -> LeadersFound:
-        if self._node_state.actors and not self._node_state.settled:
+    def _on_find_leaders(self, lane: Lane, request: int, message: FindLeaders) -> LeadersFound:
+        if self._node_state.actors and not self._node_state.can_reconcile:
             # A Node that has started again without a quorum does not know the leaders that still run.
             return LeadersFound(pids=[])
-        return LeadersFound(pids=[self._pid(leader) for leader in message.leaders])
+        return LeadersFound(pids=[self._leader_pid(leader) for leader in message.leaders])
 
-    def _pid(self, leader: WantedLeader) -> int:
+    def _leader_pid(self, leader: WantedLeader) -> int:
         state, key = self._node_state, (leader.topic_id, leader.partition)
         return state.actors[state.locals[key].actor].pid if state.serving_epoch(key) == leader.epoch else 0

@@ -38,29 +38,29 @@ class Pinger(Component):
             return
 
         def on_reply(reply: m.AnyMessage | LaneError) -> None:
-            self._cancel(effect)
+            self._cancel_activity_check(effect)
             self._step(alive)
 
-        self._look_later(effect, lane.peer.pid if lane.peer is not None else 0)
+        self._schedule_activity_check(effect, lane.peer.pid if lane.peer is not None else 0)
         lane.call(m.Ping(), on_reply=on_reply, timeout_s=PING_S)
 
-    def _cancel(self, ping: SendPing) -> None:
+    def _cancel_activity_check(self, ping: SendPing) -> None:
         if ping in self._looks:
             self._looks.pop(ping).cancel()
 
-    def _look_later(self, ping: SendPing, pid: int) -> None:
-        self._cancel(ping)
-        self._looks[ping] = self.after(LOOK_S, self._look, ping, pid)
+    def _schedule_activity_check(self, ping: SendPing, pid: int) -> None:
+        self._cancel_activity_check(ping)
+        self._looks[ping] = self.call_later(LOOK_S, self._check_activity, ping, pid)
 
-    def _look(self, ping: SendPing, pid: int) -> None:
-        states, ticks = self.activity(pid)
-        self._look_later(ping, pid)
+    def _check_activity(self, ping: SendPing, pid: int) -> None:
+        states, ticks = self.process_activity(pid)
+        self._schedule_activity_check(ping, pid)
         self._step(Looked(actor=ping.actor, incarnation=ping.incarnation, states=states, ticks=ticks))
 
-    def activity(self, pid: int) -> tuple[str, int]:
+    def process_activity(self, pid: int) -> tuple[str, int]:
         """What a process does. Thousands of its actors may owe an answer: one look counts for all of them."""
         if not self._activities:
-            self.after(LOOK_S / 2, self._activities.clear)
+            self.call_later(LOOK_S / 2, self._activities.clear)
         if pid not in self._activities:
-            self._activities[pid] = self._system.activity(pid)
+            self._activities[pid] = self._system.process_activity(pid)
         return self._activities[pid]

@@ -12,7 +12,7 @@ from .machine.local import LEADER
 from .machine.workers import KIND as WORKER
 
 
-def start_worker(node: ActorSpec, order: StartWorker) -> StartActor:
+def start_worker_message(node: ActorSpec, order: StartWorker) -> StartActor:
     """The message for the Supervisor."""
     spec = replace(node, actor=order.actor, kind=WORKER, incarnation=order.incarnation)
     return StartActor(actor=order.actor, kind=WORKER, incarnation=order.incarnation, spec=spec.encode())
@@ -25,7 +25,7 @@ def _spec_class(kind: str) -> type[ActorSpec]:
     return CompanionSpec if placement is BESIDE_LEADER else GroupSpec
 
 
-def start_actor(node: ActorSpec, what: Start) -> StartActor:
+def start_actor_message(node: ActorSpec, what: Start) -> StartActor:
     """The message for a worker, which has the configuration already."""
     fields = {name: value for name, value in asdict(what).items() if value is not None and value is not False}
     restarts = fields.pop("restarts")
@@ -33,6 +33,6 @@ def start_actor(node: ActorSpec, what: Start) -> StartActor:
     return StartActor(actor=what.actor, kind=what.kind, incarnation=what.incarnation, spec=spec, restarts=restarts)
 
 
-def stop_actor(what: Stop) -> StopActor:
+def stop_actor_message(what: Stop) -> StopActor:
     """The message for a worker, or for the Supervisor."""
     return StopActor(actor=what.actor, incarnation=what.incarnation, force=what.force)

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Mapping
 
 from ..lanes.lane import Lane, LaneClosed, LaneError
-from ..lanes.lookups import to_node
+from ..lanes.lookups import verify_peer_node
 from ..lanes.pool import LanePool
 from ..runtime.system import System
 
@@ -16,7 +16,7 @@ log: logging.Logger = logging.getLogger(__name__)
 IDLE_S = 30.0
 
 
-def voter_lanes(system: System, addresses: Callable[[], Mapping[int, tuple[str, int]]]) -> LanePool[int]:
+def make_voter_lane_pool(system: System, addresses: Callable[[], Mapping[int, tuple[str, int]]]) -> LanePool[int]:
     """``addresses`` maps the voters to their cluster ports, as they are known now. One request may wait for a dial."""
 
     async def dial(voter: int) -> Lane:
@@ -24,7 +24,7 @@ def voter_lanes(system: System, addresses: Callable[[], Mapping[int, tuple[str, 
         if address is None:
             raise LaneClosed(f"there is no lane to the controller of node {voter}")
         try:
-            return to_node(voter, await system.dial_host(*address, "controller"))
+            return verify_peer_node(voter, await system.dial_host(*address, "controller"))
         except (OSError, LaneError) as error:
             log.debug("no lane to the controller of node %d: %s", voter, error)
             raise

@@ -41,7 +41,7 @@ from ..storage.openings import Openings
 from ..storage.shell import LogShell, Shared
 from .early import EarlyMessages
 from .leader import LeaderService, OnAltered
-from .moving import leave_journal, settle
+from .moving import leave_journal, wait_until_idle
 
 # How long the controller has for an AlterPartition before it is asked again.
 ALTER_S = 3.0
@@ -69,13 +69,13 @@ class PartitionShell(LogShell[LeaderService]):
         if self.openings is None or not self._can_open_later():
             # ``Hello`` is sent first, so Node answers it while the log is opened.
             await asyncio.sleep(0)
-            await self._lead()
+            await self._start_leading()
             return
-        self._early = EarlyMessages(self.system, self._path, self._request_open)
+        self._early = EarlyMessages(self.system, self._socket_path, self._request_open)
         # Node's requests may have come before.
         if self._describe_requests:
             self._request_open()
-        self.openings.later(self)
+        self.openings.open_when_idle(self)
 
     def _can_open_later(self) -> bool:
         """Whether the log may stay closed for now: no move, no follower, no coordinator, no recovery to report."""
@@ -85,16 +85,16 @@ class PartitionShell(LogShell[LeaderService]):
 
     def _request_open(self) -> None:
         if self.openings is not None and self._opening is None:
-            self.openings.need(self)
+            self.openings.open_soon(self)
 
     def open_now(self) -> None:
         """Open the log, unless that has begun."""
         if self._early is not None and self._opening is None:
-            self._opening = self.spawn(self._open(self._early))
+            self._opening = self.spawn(self._open_log(self._early))
 
-    async def _open(self, early: EarlyMessages) -> None:
+    async def _open_log(self, early: EarlyMessages) -> None:
         try:
-            await self._lead(early)
+            await self._start_leading(early)
         except ConfigError as error:
             self.fail(error, starting=True)
         self._early = self._opening = self.openings = None
@@ -107,76 +107,76 @@ class PartitionShell(LogShell[LeaderService]):
             self._early.listener.close()
         await super().stop()
 
-    def move(self) -> None:
+    def move_to_other_worker(self) -> None:
         """End once all batches are answered. The log is not closed: with flush=os its last sync may take seconds."""
         self.open_now()
-        self.spawn(self._move())
+        self.spawn(self._drain_and_exit())
 
-    async def _move(self) -> None:
+    async def _drain_and_exit(self) -> None:
         if self._opening is not None:
             await self._opening
         if self.serving is not None:
             await leave_journal(self.serving)
-            if not await settle(self.serving):
-                self._tell_log_of_slice()  # allows the journal again
+            if not await wait_until_idle(self.serving):
+                self._apply_slice_to_log()  # allows the journal again
                 return
             self.serving.commits.close()
         self.system.exit(EXIT_MOVED)
 
-    def abandon(self, done: Callable[[], None]) -> None:
+    def drain_after_crash(self, done: Callable[[], None]) -> None:
         """A log that is not open yet stays closed."""
         if self.openings is not None:
-            self.openings.forget(self)
-        super().abandon(done)
+            self.openings.cancel_idle_open(self)
+        super().drain_after_crash(done)
 
     @property
-    def _path(self) -> Path:
+    def _socket_path(self) -> Path:
         if self._early is not None:
             return self._early.listener.path
         return socket_path(self.spec.run_dir, leader_socket(self.spec.topic_id, self.spec.partition))
 
-    async def _lead(self, early: EarlyMessages | None = None) -> None:
+    async def _start_leading(self, early: EarlyMessages | None = None) -> None:
         """Recover the log, begin the leader epoch, and serve requests."""
         spec = self.spec
-        await self.serve(
+        await self.open_and_serve(
             lambda log: LeaderService(
                 self.system,
                 log=log,
-                hello=spec.hello(),
-                path=self._path,
-                fatal=self.fatal,
+                hello=spec.build_hello(),
+                path=self._socket_path,
+                fatal=self.exit_with_error,
                 slice=spec.slice,
                 lag_time_max_s=self.config.replica.lag_time_max_ms / 1000,
-                propose=self._propose,
+                propose=self._propose_isr,
                 syncs=self.syncs,
                 early=early,
-                on_full=self._report_full,
+                on_full=self._report_disk_full,
                 topic=spec.topic,
             )
         )
         assert self.serving is not None
         if early is not None:
-            self.serving.take_over(early)
+            self.serving.adopt_early_messages(early)
         asked, self._describe_requests = self._describe_requests, []
         for lane, request in asked:
-            lane.reply(request, self.serving.described())
+            lane.reply(request, self.serving.describe_log())
 
     @handles(DescribeLog)
-    def _describe(self, lane: Lane, request: int, message: DescribeLog) -> None:
+    def _on_describe_log(self, lane: Lane, request: int, message: DescribeLog) -> None:
         if self.serving is not None:
-            lane.reply(request, self.serving.described())
+            lane.reply(request, self.serving.describe_log())
         else:
             self._describe_requests.append((lane, request))
             self._request_open()
 
-    def _report_full(self) -> None:
+    def _report_disk_full(self) -> None:
         """Ask for another leader. This one serves reads meanwhile: the other disks may be full too."""
         spec, now = self.spec, self.loop.time()
         if self.node_lane is not None and now >= self._full_at + FULL_AGAIN_S:
             self._full_at = now
-            self.tell_node(DiskFull(topic_id=spec.topic_id, partition=spec.partition, epoch=spec.epoch))
+            self.send_to_node(DiskFull(topic_id=spec.topic_id, partition=spec.partition, epoch=spec.epoch))
 
-    def _propose(self, message: AlterPartition, on_altered: OnAltered) -> None:
+    def _propose_isr(self, message: AlterPartition, on_altered: OnAltered) -> None:
         """Send an ISR proposal to the controller, through Node."""
 
         def on_reply(reply: AnyMessage | LaneError) -> None:

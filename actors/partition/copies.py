@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from logeion.log.batches.copies import adopted
-from logeion.log.disk.store import is_full
+from logeion.log.batches.copies import adapt_copied_batches
+from logeion.log.disk.store import is_disk_full
 from logeion.log.log import Log
 from logeion.wire import errors
 from logeion.wire.batch import read_header
@@ -19,9 +19,9 @@ from logeion.wire.markers import build_marker
 
 from ..messages import AppendCopy, WriteMarker
 from .effects import Mail, Written
-from .writer import Batch, Writer, as_kafka
+from .writer import Batch, Writer, to_kafka_error
 
-# The most batch headers that ``padded_to`` reads.
+# The most batch headers that ``padding_end_offset`` reads.
 HEADERS = 5_000
 
 
@@ -32,7 +32,7 @@ class Copy(NamedTuple):
     records: memoryview
 
 
-def check_mark(log: Log, topic: str, mirror: str) -> None:
+def check_mirror_may_write(log: Log, topic: str, mirror: str) -> None:
     """Raise ``PolicyViolationError`` unless this mirror may write."""
     if not mirror or log.config.mirror != mirror:
         raise errors.PolicyViolationError(
@@ -40,7 +40,7 @@ def check_mark(log: Log, topic: str, mirror: str) -> None:
         )
 
 
-def write_marked(
+def write_to_mirrored_log(
     log: Log, writer: Writer, topic: str, mail: list[Mail], now_ms: int
 ) -> tuple[list[Written | errors.KafkaError], errors.StorageError | None]:
     """``Writer.write`` for a marked topic."""
@@ -52,8 +52,8 @@ def write_marked(
             try:
                 settled.append(_append(log, writer, batch, now_ms))
             except (errors.KafkaError, errors.WireError, errors.StorageError) as error:
-                settled.append(as_kafka(error))
-                if isinstance(error, errors.StorageError) and (log.failed is not None or not is_full(error)):
+                settled.append(to_kafka_error(error))
+                if isinstance(error, errors.StorageError) and (log.fatal_error is not None or not is_disk_full(error)):
                     broken = error
         elif isinstance(batch, WriteMarker) and batch.producer_id < COPIED_PRODUCER:
             known = log.producers.get(batch.producer_id)
@@ -65,7 +65,7 @@ def write_marked(
                 settled += results
                 broken = broken or failure
         else:
-            settled.append(_read_only(topic, log.config.mirror))
+            settled.append(_read_only_error(topic, log.config.mirror))
             if isinstance(batch, Batch):
                 batch.frame.release()
     return settled, broken
@@ -74,23 +74,25 @@ def write_marked(
 def _append(log: Log, writer: Writer, copy: Copy, now_ms: int) -> Written:
     message, end = copy.message, log.end_offset
     if message.expected_end == end and (copy.records or message.pad_to > end):
-        newest = log.active.newest()[0]
+        newest = log.active_segment.max_timestamp_and_offset()[0]
         timestamp = newest if newest >= 0 else now_ms
-        markers = _last_markers(log, copy, timestamp)
+        markers = _build_final_abort_markers(log, copy, timestamp)
         records = memoryview(markers + bytes(copy.records)) if markers else copy.records
-        batches = adopted(records, end=end, pad_to=message.pad_to, epoch=message.epoch, timestamp=timestamp)
-        writer.write_copy(batches, now_ms)
+        batches = adapt_copied_batches(
+            records, end=end, pad_to=message.pad_to, epoch=message.epoch, timestamp=timestamp
+        )
+        writer.write_mirrored(batches, now_ms)
     return Written(log.end_offset, log.end_offset - 1, differs=message.expected_end != end)
 
 
-def _last_markers(log: Log, copy: Copy, timestamp: int) -> bytes:
+def _build_final_abort_markers(log: Log, copy: Copy, timestamp: int) -> bytes:
     """Aborts for the open transactions of a log whose records are all deleted, in the first offsets of a gap.
 
     Their own markers may have been in that gap. No record is lost by this: a transaction that goes on at the source
     begins anew with its next batch.
     """
     end = log.end_offset
-    if log.start_offset < end or log.producers.first_open() is None:
+    if log.start_offset < end or log.producers.first_open_txn_offset() is None:
         return b""
     gap = range(end, read_header(copy.records).base_offset if copy.records else copy.message.pad_to)
     opened = [(producer_id, state) for producer_id, state in log.producers.items() if state.transaction_start >= 0]
@@ -102,7 +104,7 @@ def _last_markers(log: Log, copy: Copy, timestamp: int) -> bytes:
     return b"".join(markers)
 
 
-def _read_only(topic: str, mirror: str) -> errors.KafkaError:
+def _read_only_error(topic: str, mirror: str) -> errors.KafkaError:
     if mirror == RESTORE:
         return errors.PolicyViolationError(
             f"the topic {topic} is read-only while it is restored: "
@@ -114,9 +116,9 @@ def _read_only(topic: str, mirror: str) -> errors.KafkaError:
     )
 
 
-def aborts(log: Log) -> list[WriteMarker]:
+def pending_abort_markers(log: Log) -> list[WriteMarker]:
     """The markers that an unmarked log needs. No coordinator here knows a copied transaction, so none would end it."""
-    if log.config.mirror or log.producers.first_open() is None:
+    if log.config.mirror or log.producers.first_open_txn_offset() is None:
         return []
     return [
         WriteMarker(
@@ -132,12 +134,12 @@ def aborts(log: Log) -> list[WriteMarker]:
     ]
 
 
-def padded_to(log: Log) -> int:
+def padding_end_offset(log: Log) -> int:
     """An offset below which the log has only empty batches. Raises ``StorageError``."""
     if log.local_start > log.start_offset:
         return log.start_offset
-    firsts = ((segment, segment.locate(max(log.start_offset, segment.base))) for segment in log.segments.values())
-    batches = (header for segment, first in firsts if first is not None for _, header in segment.walk(first[0]))
+    firsts = ((segment, segment.locate_batch(max(log.start_offset, segment.base))) for segment in log.segments.values())
+    batches = (header for segment, first in firsts if first is not None for _, header in segment.walk_batches(first[0]))
     for number, header in enumerate(batches):
         if header.count or number == HEADERS:
             return max(header.base_offset, log.start_offset)

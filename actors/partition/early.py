@@ -24,9 +24,9 @@ class EarlyMessages:
         if self._serve is not None:
             self._serve(lane)
         else:
-            lane.on_message = self._keep
+            lane.on_message = self._buffer_message
 
-    def _keep(self, lane: Lane, request: int, message: Any, frame: Frame) -> None:
+    def _buffer_message(self, lane: Lane, request: int, message: Any, frame: Frame) -> None:
         frame.retain()
         self._kept.append((lane, request, message, frame))
         if len(self._kept) == 1:

@@ -58,7 +58,7 @@ class Written:
 @mypyc_attr(acyclic=True, free_list_len=1)
 @final
 class Write:
-    """Append these batches, in this order, with one write; then call ``written`` with one result for each."""
+    """Append these batches, in this order, with one write; then call ``on_written`` with one result for each."""
 
     def __init__(self, batches: list[Mail]) -> None:
         self.batches = batches
@@ -68,7 +68,7 @@ class Write:
 @final
 @dataclass(init=False)
 class Sync:
-    """Make all that is written durable, then call ``synced``; no other sync is asked for until then."""
+    """Make all that is written durable, then call ``on_synced``; no other sync is asked for until then."""
 
 
 @mypyc_attr(acyclic=True, free_list_len=1)
@@ -107,7 +107,7 @@ class Refuse:
 
 @dataclass
 class Notify:
-    """Reply to this ticket with ``state()`` as it is when the effect is carried out."""
+    """Reply to this ticket with ``log_state()`` as it is when the effect is carried out."""
 
     ticket: Ticket
 
@@ -150,7 +150,7 @@ class Drop:
 
 @dataclass
 class ProposeIsr:
-    """Ask the controller for another ISR; then call ``altered`` with this number and the answer."""
+    """Ask the controller for another ISR; then call ``on_isr_response`` with this number and the answer."""
 
     number: int
     message: AlterPartition
@@ -171,6 +171,6 @@ class GiveUp:
 Effect = Write | Sync | Commit | Answer | Refuse | Notify | SendLog | Tell | Drop | ProposeIsr | Resigned | GiveUp
 
 
-def refusal(error: KafkaError, epoch: int = -1) -> Refused:
+def make_refusal(error: KafkaError, epoch: int = -1) -> Refused:
     """The message that carries a typed error over a lane."""
     return Refused(code=error.code, reason=str(error), leader_epoch=epoch, records=list(error.records))

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, final
 
-from logeion.log.checks.survey import damage_in_range
+from logeion.log.checks.survey import find_damage_in_range
 from logeion.log.disk.segment import Segment
-from logeion.log.disk.store import DamageError, failed
+from logeion.log.disk.store import DamageError, wrap_os_error
 from logeion.log.disk.walk import Walk
 from logeion.log.formats import index as indexes
 from logeion.log.formats.names import INDEX, LOG
@@ -57,9 +57,9 @@ class Feeder:
     def send(self, lane: Lane, offset: int, max_bytes: int, message: LogFetched) -> None:
         """Tell ``message`` with batches from ``offset`` on. Raises ``StorageError``."""
         old = lane not in self._places or offset < self._log.high_watermark
-        segment, position = self._place(lane, offset)
-        size = self._size(segment, position, max_bytes)
-        if position + size == segment.size and segment is self._log.active:
+        segment, position = self._locate_offset(lane, offset)
+        size = self._bytes_to_send(segment, position, max_bytes)
+        if position + size == segment.size and segment is self._log.active_segment:
             self._places[lane] = _Place(self._log.end_offset, segment, segment.size)
         else:
             # The offset of the next batch is not known, so the position of the next fetch is looked up.
@@ -68,7 +68,7 @@ class Feeder:
             # Compaction has removed all records up to the log's end, and only a new record will move that end.
             self._loop.call_later(NOTHING_S, lane.tell, message)
         elif size <= SMALL and not old:
-            kept = self._log.links.last_append(position, size) if segment is self._log.active else b""
+            kept = self._log.links.buffered_last_append(position, size) if segment is self._log.active_segment else b""
             lane.tell(message, [kept or segment.read(position, size)])
         else:
             self._send_range(lane, message, segment, position, size, offset if old else None)
@@ -77,12 +77,12 @@ class Feeder:
         self, lane: Lane, message: LogFetched, segment: Segment, position: int, size: int, check_from: int | None
     ) -> None:
         files = self._log.store.files
-        part, close = self._open(segment, position, size)
+        part, close = self._open_range(segment, position, size)
 
-        def tell() -> None:
+        def verify_and_send() -> None:
             try:
                 if check_from is not None:
-                    self._check(
+                    self._verify_range(
                         segment,
                         Walk(files, part.fd, position, position + size, next_offset=0, check_from=0),
                         check_from,
@@ -93,15 +93,15 @@ class Feeder:
             else:
                 lane.tell(message, [part], close)
 
-        if self._cold.warm([part], tell):
-            tell()
+        if self._cold.ensure_cached([part], verify_and_send):
+            verify_and_send()
 
-    def _check(self, segment: Segment, walk: Walk, offset: int) -> None:
+    def _verify_range(self, segment: Segment, walk: Walk, offset: int) -> None:
         log, path = self._log, self._log.store.path(segment.name + LOG)
         try:
-            what = damage_in_range(log.store, walk, offset, log.epochs, compact=log.config.compact)
+            what = find_damage_in_range(log.store, walk, offset, log.epochs, compact=log.config.compact)
         except OSError as error:
-            raise failed(error, "read", path) from error
+            raise wrap_os_error(error, "read", path) from error
         if what:
             raise DamageError(f"{path} is damaged {what}", path)
 
@@ -117,12 +117,12 @@ class Feeder:
         """Read nothing more."""
         self._cold.close()
 
-    def _place(self, lane: Lane, offset: int) -> tuple[Segment, int]:
+    def _locate_offset(self, lane: Lane, offset: int) -> tuple[Segment, int]:
         known = self._places.get(lane)
         segments = self._log.segments
         if known is not None and known.offset == offset:
             segment = known.segment
-            if segment is self._log.active or segments.get(segment.base) is segment:
+            if segment is self._log.active_segment or segments.get(segment.base) is segment:
                 if known.position < segment.size:
                     return segment, known.position
                 following = segments.bisect_right(segment.base)
@@ -133,17 +133,17 @@ class Feeder:
         base, position = self._log.position_of(offset)
         return segments[base], position
 
-    def _size(self, segment: Segment, position: int, max_bytes: int) -> int:
+    def _bytes_to_send(self, segment: Segment, position: int, max_bytes: int) -> int:
         """How many bytes to take from ``position``: all there is, or up to a batch boundary that the index knows."""
         rest = segment.size - position
         if rest <= max_bytes:
             return rest
-        first = next(segment.walk(position))[1].size
+        first = next(segment.walk_batches(position))[1].size
         if first >= max_bytes or not segment.index_count:
             return first
-        with segment.reading(INDEX) as fd:
+        with segment.open_for_reading(INDEX) as fd:
             pread = self._log.store.files.pread
-            found = indexes.floor(
+            found = indexes.floor_entry(
                 lambda size, at: pread(fd, size, at),
                 indexes.OFFSET_ENTRY,
                 segment.index_count,
@@ -153,11 +153,11 @@ class Feeder:
         boundary = 0 if found is None else found[1]
         return boundary - position if boundary >= position + first else first
 
-    def _open(self, segment: Segment, position: int, size: int) -> tuple[FileRange, Callable[[], None]]:
+    def _open_range(self, segment: Segment, position: int, size: int) -> tuple[FileRange, Callable[[], None]]:
         files = self._log.store.files
         path = self._log.store.path(segment.name + LOG)
         try:
             fd = files.duplicate(segment.fd) if segment.fd >= 0 else files.open(path, 0)
         except OSError as error:
-            raise failed(error, "open", path) from error
+            raise wrap_os_error(error, "open", path) from error
         return FileRange(fd, position, size), lambda: files.close(fd)

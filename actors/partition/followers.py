@@ -79,7 +79,7 @@ class Follower:
         """Whether this fetch comes from an earlier start of the replica than the one that is known."""
         return (fetch.broker_epoch, fetch.incarnation) < (self.broker_epoch, self.incarnation)
 
-    def begin(self, lane: Hashable, fetch: FetchLog, leader_end: int, now: float) -> None:
+    def on_connected(self, lane: Hashable, fetch: FetchLog, leader_end: int, now: float) -> None:
         """The follower has a new lane. From now on its fetches on that lane say what it holds."""
         if fetch.incarnation != self.incarnation or fetch.broker_epoch != self.broker_epoch:
             self.end = self.partition_epoch = -1
@@ -89,26 +89,26 @@ class Follower:
         self.parked = None
         self.mark_end, self.mark_at = leader_end, now
 
-    def heard(self, partition_epoch: int) -> bool:
+    def update_partition_epoch(self, partition_epoch: int) -> bool:
         """Note that the follower has heard of this partition epoch. Returns whether that is news."""
         if partition_epoch <= self.partition_epoch:
             return False
         self.partition_epoch = partition_epoch
         return True
 
-    def note_membership(self, member: bool, partition_epoch: int) -> None:
+    def set_isr_membership(self, member: bool, partition_epoch: int) -> None:
         """Note whether the follower is in the ISR as of this partition epoch."""
         if self.member and not member:
             self.left_at = partition_epoch
         self.member = member
 
-    def is_current(self, leader_end: int) -> bool:
+    def is_caught_up(self, leader_end: int) -> bool:
         """Whether the follower has an open lane and holds the leader's whole log."""
         return self.lane is not None and self.end >= leader_end
 
     def lag_s(self, leader_end: int, now: float) -> float:
         """The seconds since the follower was last caught up; 0 for a current follower."""
-        return 0.0 if self.is_current(leader_end) else now - self.caught_up_at
+        return 0.0 if self.is_caught_up(leader_end) else now - self.caught_up_at
 
     def allowed_lag_s(self, lag_time_max_s: float, now: float) -> float:
         """How long this member of the ISR may lag."""
@@ -116,7 +116,7 @@ class Follower:
             return lag_time_max_s
         return max(lag_time_max_s, min(ROUNDS * self.slow_s, GROWTH * lag_time_max_s, LONGEST_S))
 
-    def progress(self, end: int, leader_end: int, now: float) -> None:
+    def update_durable_end(self, end: int, leader_end: int, now: float) -> None:
         """Note that the follower holds everything below ``end`` durably."""
         if self.member and self.end < self.mark_end <= end:
             round_s = now - self.mark_at
@@ -134,15 +134,15 @@ class Follower:
             return
         self.mark_end, self.mark_at = leader_end, now
 
-    def grown(self, old_end: int, new_end: int, now: float) -> None:
+    def on_leader_log_grown(self, old_end: int, new_end: int, now: float) -> None:
         """The leader's log has grown: the clock of a current follower begins to run."""
-        if self.is_current(old_end):
+        if self.is_caught_up(old_end):
             self.caught_up_at = now
             self.mark_end, self.mark_at = new_end, now
 
-    def closed(self, leader_end: int, now: float) -> None:
+    def on_disconnected(self, leader_end: int, now: float) -> None:
         """The follower's lane has closed. The follower's durable end stays valid."""
-        if self.is_current(leader_end):
+        if self.is_caught_up(leader_end):
             self.caught_up_at = now
         self.lane = None
         self.parked = None

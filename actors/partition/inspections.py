@@ -55,34 +55,34 @@ class Inspections:
         # None until the topic checks the schemas of a batch.
         self._validation: Validation | None = None
 
-    def take(self, mail: Mail, batch: Batch) -> None:
+    def submit_batch(self, mail: Mail, batch: Batch) -> None:
         """Take a batch that has just come."""
         log, header = self._log, batch.header
-        if log.resting:
-            self._wake()
+        if log.is_suspended:
+            self._queue_log_reopen()
         # The writer refuses a batch that has failed its check.
         needed = isinstance(header, BatchHeader) and (
             log.config.subject_strategies
             or needs_inspection(header, log.config, self._system.now_ms())
-            or (not log.resting and log.rolls_by_age(header))
+            or (not log.is_suspended and log.would_roll_by_age(header))
         )
-        if not needed and (self._line is None or not self._line.jobs):
+        if not needed and (self._line is None or not self._line.job_count):
             self._accept(mail, batch)
             return
-        line = self._ensure_line()
-        if not mail.writer and (line.jobs >= WAITING_MAX or self._bytes >= BYTES_MAX):
+        line = self._ensure_job_queue()
+        if not mail.writer and (line.job_count >= WAITING_MAX or self._bytes >= BYTES_MAX):
             # With this code producers send the batch again.
             self._refuse(mail, NotEnoughReplicasError("too many batches wait for the check of their records"))
         else:
             self._bytes += len(batch.frame.view)
-            line.add(self._inspect(mail, batch))
+            line.add(self._validate_batch(mail, batch))
 
-    def then(self, call: Callable[[], None]) -> None:
+    def call_after_pending(self, call: Callable[[], None]) -> None:
         """Make this call once all earlier batches are accepted."""
-        if self._log.resting:
-            self._wake()
-        if self._line is not None and self._line.jobs:
-            self._line.call(call)
+        if self._log.is_suspended:
+            self._queue_log_reopen()
+        if self._line is not None and self._line.job_count:
+            self._line.add_call(call)
         else:
             call()
 
@@ -97,7 +97,7 @@ class Inspections:
         if self._validation is not None:
             self._validation.close()
 
-    def _ensure_line(self) -> Line:
+    def _ensure_job_queue(self) -> Line:
         if self._line is None:
             self._line = Line(self._system.pacer, self._system.loop)
         return self._line
@@ -109,18 +109,18 @@ class Inspections:
             self._validation = Validation(self._system, self._run_dir, self._topic)
         return self._validation
 
-    def _wake(self) -> None:
+    def _queue_log_reopen(self) -> None:
         """One request may wake thousands of logs. They take turns, so the batches of open logs pass them."""
-        line = self._ensure_line()
-        if not line.jobs:
-            line.call(self._open_files)
+        line = self._ensure_job_queue()
+        if not line.job_count:
+            line.add_call(self._open_files)
 
     def _open_files(self) -> None:
         # The write meets the error again, and answers it.
         with contextlib.suppress(StorageError):
-            self._log.lock.check_usable()
+            self._log.lock.ensure_usable()
 
-    def _inspect(self, mail: Mail, batch: Batch) -> Steps[None]:
+    def _validate_batch(self, mail: Mail, batch: Batch) -> Steps[None]:
         view = batch.frame.view
         try:
             if isinstance(batch.header, BatchHeader):
@@ -139,5 +139,5 @@ class Inspections:
             self._refuse(mail, batch.inspected)  # so that no later batch of its producer passes it
         else:
             self._accept(mail, batch)
-            if isinstance(batch.header, BatchHeader) and self._log.rolls_by_age(batch.header):
+            if isinstance(batch.header, BatchHeader) and self._log.would_roll_by_age(batch.header):
                 self._write()  # now, so that the roll counts for this turn

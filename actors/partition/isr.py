@@ -63,7 +63,7 @@ class Isr:
         """Whether another proposal can be made now."""
         return self.proposed is None and self.next_at is not None and self.next_at <= now
 
-    def must_repeat(self, now: float) -> bool:
+    def must_resend_proposal(self, now: float) -> bool:
         """Whether the pending proposal is to be made again now."""
         return self.proposed is not None and not self.asked and self.next_at is not None and self.next_at <= now
 
@@ -76,7 +76,7 @@ class Isr:
         self.next_at = None
         return self.number
 
-    def answered(self, number: int, result: PartitionAltered | int, now: float) -> None:
+    def on_proposal_response(self, number: int, result: PartitionAltered | int, now: float) -> None:
         """Take the controller's answer to this proposal, or an error code (0: no answer)."""
         if number != self.number or not self.asked:
             return
@@ -87,25 +87,25 @@ class Isr:
             if result.partition_epoch >= self.partition_epoch:
                 if result.partition_epoch > self._heard_epoch:
                     self.min_insync = max(self.min_insync, result.min_insync)
-                self._adopt(frozenset(result.isr), result.partition_epoch)
+                self._set_committed(frozenset(result.isr), result.partition_epoch)
         elif result in REVERT:
             self.proposed, self.maximal = None, self.committed
             self.next_at = now + REFUSED_AGAIN_S
         else:
             self.next_at = now + (AWAIT_SLICE_S if result in AWAIT_SLICE else AGAIN_S)
 
-    def heard(self, slice: Slice, now: float) -> None:
+    def on_slice_changed(self, slice: Slice, now: float) -> None:
         """Take the partition's state from the metadata log."""
         self._heard_epoch = max(self._heard_epoch, slice.partition_epoch)
         if self._heard_epoch >= self.partition_epoch:
             self.min_insync = 0
         if slice.partition_epoch > self.partition_epoch:
-            self._adopt(frozenset(slice.isr), slice.partition_epoch)
+            self._set_committed(frozenset(slice.isr), slice.partition_epoch)
         elif self.proposed is None:
             # The nodes may have changed: what was refused may be granted now.
             self.next_at = now
 
-    def _adopt(self, committed: frozenset[int], partition_epoch: int) -> None:
+    def _set_committed(self, committed: frozenset[int], partition_epoch: int) -> None:
         self.committed = self.maximal = committed
         self.partition_epoch = partition_epoch
         self.proposed = None

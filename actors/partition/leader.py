@@ -12,11 +12,11 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
-from logeion.log.disk.store import DamageError, is_full
+from logeion.log.disk.store import DamageError, is_disk_full
 from logeion.log.log import Log
 from logeion.log.reading.records_end import RecordsEnd
 from logeion.wire import errors
-from logeion.wire.batch import claims_transaction
+from logeion.wire.batch import looks_transactional
 
 from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneListener
@@ -49,7 +49,7 @@ from ..storage.room import Room
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer
 from ..storage.upkeep import Upkeep
-from .copies import Copy, aborts, check_mark, write_marked
+from .copies import Copy, check_mirror_may_write, pending_abort_markers, write_to_mirrored_log
 from .early import EarlyMessages
 from .effects import (
     Answer,
@@ -67,7 +67,7 @@ from .effects import (
     Tell,
     Ticket,
     Write,
-    refusal,
+    make_refusal,
 )
 from .feeder import Feeder
 from .inspections import Inspections
@@ -75,7 +75,7 @@ from .machine import ACKS_ALL, Machine
 from .publisher import Publisher
 from .queries import Queries
 from .verification import Mailbox, Verification
-from .writer import Batch, Writer, as_kafka, checked
+from .writer import Batch, Writer, to_kafka_error, validate_batch
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -99,7 +99,7 @@ class LeaderService:
 
     ``slice`` None is a partition with one replica. ``propose`` asks the controller for another ISR. ``fatal`` is told
     the ``StorageError`` after which this replica must end. ``syncs`` is what the logs of one process share. Raises
-    ``StorageError``. ``early`` has listened at the path already; its messages come by ``take_over``. ``on_full`` is
+    ``StorageError``. ``early`` has listened at the path already; its messages come by ``adopt_early_messages``. ``on_full`` is
     called for each batch that finds no room on the disk, if all followers in the ISR have room. ``topic`` is the name
     from which the subjects of schemas are made.
     """
@@ -136,7 +136,9 @@ class LeaderService:
         self._mail: list[Mail] = []
         # None until the first batch is posted.
         self._plan_drain: Callable[[], object] | None = None
-        self._inspections = Inspections(log, system, self._accept, self._refuse_early, self._drain, path.parent, topic)
+        self._inspections = Inspections(
+            log, system, self._accept_batch, self._refuse_early, self._flush_appends, path.parent, topic
+        )
         self._system = system
         self._key = hello.topic_id or "", hello.partition or 0
         # None until the first request about offsets.
@@ -144,7 +146,7 @@ class LeaderService:
         # None until the first transaction.
         self._verification: Verification | None = None
         self._records_end: RecordsEnd | None = None
-        self._alarm: Alarm = Alarm(loop, self._tick)
+        self._alarm: Alarm = Alarm(loop, self._on_timer)
         self._closed = False
         log.become_leader(hello.epoch)
         self.machine: Machine = Machine(
@@ -162,39 +164,41 @@ class LeaderService:
             lag_time_max_s=lag_time_max_s,
             now=loop.time(),
         )
-        self.feeder: Feeder = Feeder(log, system, self._cannot_feed)
+        self.feeder: Feeder = Feeder(log, system, self._on_send_log_failed)
         self._room = Room(system, log.store.directory)
         self._on_full = on_full
         # Whether each follower had room for producers at its last fetch.
         self._has_room: dict[int, bool] = {}
         self._warned_at = float("-inf")
         self.writer: Writer = Writer(log, hello.epoch, self._room, self._handle_full_disk)
-        self.syncer: LogSyncer = LogSyncer(log, system, done=self._synced, fatal=fatal, syncs=syncs)
+        self.syncer: LogSyncer = LogSyncer(log, system, done=self._on_synced, fatal=fatal, syncs=syncs)
         self._listener: LaneListener | None = None
         self.publisher: Publisher = Publisher(system, hello, log.store.directory, path.parent)
-        self.commits: Commits = Commits(log, loop, self._write_deferred)
-        self.publisher.begin(self._state())
-        self._run(self.machine.start(loop.time()))
+        self.commits: Commits = Commits(log, loop, self._publish_deferred_state)
+        self.publisher.publish_first_state(self._log_state())
+        self._run_effects(self.machine.start(loop.time()))
         self._listener = early.listener if early is not None else system.listen(path, self._on_lane)
-        self.upkeep: Upkeep = Upkeep(log, system, name=self.name, syncer=self.syncer, moved=self._trimmed, fatal=fatal)
+        self.upkeep: Upkeep = Upkeep(
+            log, system, name=self.name, syncer=self.syncer, moved=self._on_trimmed, fatal=fatal
+        )
         self._run_dir = path.parent
         self._link_tiers()
-        if self.machine.unsynced:
+        if self.machine.needs_sync:
             loop.call_later(INHERITED_S, self._sync_inherited)
-        self._abort_copied()
+        self._abort_mirrored_transactions()
 
     def _sync_inherited(self) -> None:
         if not self._closed:
-            self._run(self.machine.sync_inherited())
+            self._run_effects(self.machine.sync_inherited())
 
     @property
-    def lost(self) -> bool:
+    def is_log_fenced(self) -> bool:
         """Whether the log is fenced for good."""
-        return self.log.durability.lost
+        return self.log.durability.is_permanently_fenced
 
-    def rest(self) -> bool:
+    def close_files_if_idle(self) -> bool:
         """Close the log's files until its next use; see ``storage/open_logs.py``."""
-        if self._mail or self.commits.busy or not self.upkeep.rest():
+        if self._mail or self.commits.busy or not self.upkeep.close_files_if_idle():
             return False
         self.publisher.close()
         return True
@@ -224,7 +228,7 @@ class LeaderService:
         self.publisher.close()
 
     def detach(self) -> None:
-        """See ``Component.detach``."""
+        """See ``Component.break_reference_cycles``."""
         self._verification = self._queries = self._plan_drain = None
         self._alarm.close()
         self.commits.detach()
@@ -236,28 +240,28 @@ class LeaderService:
 
     # Lanes ----------------------------------------------------------------------------------------------------------
 
-    def take_over(self, early: EarlyMessages) -> None:
+    def adopt_early_messages(self, early: EarlyMessages) -> None:
         """Serve the lanes that were opened before the log, and their messages."""
         early.hand_over(self._on_lane, self._on_message)
 
     def _on_lane(self, lane: Lane) -> None:
         lane.on_message = self._on_message
-        lane.on_closed = self._on_closed
-        self.publisher.met(lane)
-        self._write_deferred()
+        lane.on_closed = self._on_lane_closed
+        self.publisher.on_lane_opened(lane)
+        self._publish_deferred_state()
 
-    def _on_closed(self, lane: Lane, _reason: str) -> None:
+    def _on_lane_closed(self, lane: Lane, _reason: str) -> None:
         self.feeder.forget(lane)
-        self.publisher.parted(lane)
-        self._write_deferred()
-        self._run(self.machine.lane_closed(lane, self._time()))
+        self.publisher.on_lane_closed(lane)
+        self._publish_deferred_state()
+        self._run_effects(self.machine.on_lane_closed(lane, self._time()))
 
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         ticket = (lane, request)
         if type(message) is Append:
             frame.retain()
             deadline = self._time() + message.timeout_ms / 1000
-            header = checked(frame.data, self.log.config.max_message_bytes, message.writer)
+            header = validate_batch(frame.data, self.log.config.max_message_bytes, message.writer)
             batch = Batch(frame, header, message.enlisted_at, message.from_zero)
             mail = Mail(
                 ticket,
@@ -269,121 +273,125 @@ class LeaderService:
                 message.incarnation,
                 message.attempt,
             )
-            self._inspections.take(mail, batch)
+            self._inspections.submit_batch(mail, batch)
         elif type(message) is Persisted:
-            self._run(self.machine.persisted(lane, message, self._time()))
+            self._run_effects(self.machine.on_follower_persisted(lane, message, self._time()))
         elif type(message) is FetchLog:
             # What waits to be written goes out with the answer.
-            self._drain()
+            self._flush_appends()
             if lane.peer is None or lane.peer.node != message.node:
                 lane.close(f"a fetch in the name of node {message.node}")
             else:
                 self._has_room[message.node] = not message.no_room
-                self._run(self.machine.fetched(lane, message, self._time()))
+                self._run_effects(self.machine.on_follower_fetch(lane, message, self._time()))
         elif type(message) is Watch:
             # Earlier batches of this lane are written before the watch is answered, unless they wait for a check.
-            self._drain()
+            self._flush_appends()
             if message.standing and self.machine.check_epoch(message.epoch) is None:
-                self.publisher.watch(lane)
-            self._run(self.machine.watch(lane, ticket, message.epoch, message.offset))
+                self.publisher.add_watcher(lane)
+            self._run_effects(self.machine.watch_high_watermark(lane, ticket, message.epoch, message.offset))
         elif type(message) is WriteMarker:
             mail = Mail(ticket, message.epoch, ACKS_ALL, self._time() + message.timeout_ms / 1000, message)
-            self._inspections.then(partial(self._ensure_verification().take_marker, mail, message.producer_id))
+            self._inspections.call_after_pending(
+                partial(self._ensure_verification().submit_marker, mail, message.producer_id)
+            )
         elif type(message) is OpenWriter:
-            self._inspections.then(partial(self._open_writer, lane, ticket, message))
+            self._inspections.call_after_pending(partial(self._open_writer, lane, ticket, message))
         else:
-            self._drain()
+            self._flush_appends()
             try:
                 if type(message) is AppendCopy:
-                    self._copy(ticket, message, frame.view)
+                    self._append_mirrored(ticket, message, frame.view)
                 elif type(message) is ListProducers:
                     self._check_epoch(message.epoch)
-                    lane.reply(request, ProducersListed(producers=self.writer.transactions.listed()))
+                    lane.reply(request, ProducersListed(producers=self.writer.transactions.list_producers()))
                 elif type(message) is DescribeLog:
-                    lane.reply(request, self.described())
+                    lane.reply(request, self.describe_log())
                 else:
                     self._ensure_queries().dispatch(lane, request, message)
             except (errors.KafkaError, errors.StorageError) as error:
-                self._fail(ticket, error)
+                self._fail_request(ticket, error)
 
-    def _fail(self, ticket: Ticket, error: errors.KafkaError | errors.StorageError) -> None:
-        _reply(ticket, refusal(as_kafka(error), self.machine.epoch))
-        if isinstance(error, errors.StorageError) and not is_full(error):
+    def _fail_request(self, ticket: Ticket, error: errors.KafkaError | errors.StorageError) -> None:
+        _reply(ticket, make_refusal(to_kafka_error(error), self.machine.epoch))
+        if isinstance(error, errors.StorageError) and not is_disk_full(error):
             self._fatal(error)
 
-    def _accept(self, mail: Mail, batch: Batch) -> None:
+    def _accept_batch(self, mail: Mail, batch: Batch) -> None:
         frame = batch.frame
-        if claims_transaction(frame.data) and not self._is_mirrored and self.machine.check_epoch(mail.epoch) is None:
-            self._ensure_verification().take_batch(mail)
+        if looks_transactional(frame.data) and not self._is_mirrored and self.machine.check_epoch(mail.epoch) is None:
+            self._ensure_verification().submit_batch(mail)
         elif frame.alone:
             self._mail.append(mail)
-            self._drain()
+            self._flush_appends()
         else:
-            self._post(mail)
+            self._queue_append(mail)
 
-    def _copy(self, ticket: Ticket, message: AppendCopy, records: memoryview) -> None:
+    def _append_mirrored(self, ticket: Ticket, message: AppendCopy, records: memoryview) -> None:
         self._check_epoch(message.epoch)
-        check_mark(self.log, self._topic, message.mirror)
+        check_mirror_may_write(self.log, self._topic, message.mirror)
         deadline = self._time() + message.timeout_ms / 1000
         self._mail.append(Mail(ticket, message.epoch, ACKS_ALL, deadline, Copy(message, records)))
-        self._drain()
+        self._flush_appends()
 
-    def _abort_copied(self) -> None:
+    def _abort_mirrored_transactions(self) -> None:
         """End the transactions that a mirror has left open. No request waits for these markers."""
         if self._closed or self.machine.progress.resigned:
             return
-        mail = [Mail(None, marker.epoch, ACKS_ALL, 0.0, marker) for marker in aborts(self.log)]
+        mail = [Mail(None, marker.epoch, ACKS_ALL, 0.0, marker) for marker in pending_abort_markers(self.log)]
         if not mail:
             return
         broken = self.writer.write(mail, self._now_ms())[1]
-        self._run(self.machine.written([], [], self.log.end_offset, self._time()))
+        self._run_effects(self.machine.on_written([], [], self.log.end_offset, self._time()))
         if broken is not None:
             self.loop.call_soon(self._fatal, broken)
-        elif aborts(self.log):
-            self.loop.call_later(ABORT_AGAIN_S, self._abort_copied)
+        elif pending_abort_markers(self.log):
+            self.loop.call_later(ABORT_AGAIN_S, self._abort_mirrored_transactions)
         else:
             log.warning("%s has aborted %d transactions that its mirror left open", self.name, len(mail))
 
     def _open_writer(self, lane: Lane, ticket: Ticket, message: OpenWriter) -> None:
-        self._drain()
+        self._flush_appends()
         if not lane.closed:
-            self._run(self.machine.open_writer(lane, ticket, message.epoch, message.writer, message.incarnation))
+            self._run_effects(
+                self.machine.open_writer(lane, ticket, message.epoch, message.writer, message.incarnation)
+            )
 
     def _ensure_verification(self) -> Verification:
         if self._verification is None:
-            mailbox = Mailbox(self._post, self._drain, self._refuse)
+            mailbox = Mailbox(self._queue_append, self._flush_appends, self._refuse_batch)
             self._verification = Verification(self.log, self.writer.transactions, mailbox)
         return self._verification
 
-    def _refuse(self, mail: Mail, error: errors.KafkaError) -> None:
-        self._run([Refuse(mail, refusal(error, self.machine.epoch))])
+    def _refuse_batch(self, mail: Mail, error: errors.KafkaError) -> None:
+        self._run_effects([Refuse(mail, make_refusal(error, self.machine.epoch))])
 
     def _refuse_early(self, mail: Mail, error: errors.KafkaError) -> None:
-        self.writer.remember_early(mail)
-        self._refuse(mail, error)
+        self.writer.remember_early_refusal(mail)
+        self._refuse_batch(mail, error)
 
-    def _post(self, mail: Mail) -> None:
+    def _queue_append(self, mail: Mail) -> None:
         """All that is posted in one turn of the loop is written together."""
         if not self._mail:
             if self._plan_drain is None:
-                self._plan_drain = at_turn_end(self.loop, self._drain)
+                self._plan_drain = at_turn_end(self.loop, self._flush_appends)
             self._plan_drain()
         self._mail.append(mail)
 
-    def _drain(self) -> None:
+    def _flush_appends(self) -> None:
         if not self._mail:
             return
         mail, self._mail = self._mail, []
         if self._verification is not None:
-            self._verification.drained()
-        self._run(self.machine.take(mail))
-        self.upkeep.written()
+            self._verification.on_mailbox_drained()
+        self._run_effects(self.machine.admit_batches(mail))
+        self.upkeep.on_log_appended()
 
-    def obstacle(self) -> str:
+    def disk_problem(self) -> str:
         """Why the disk keeps this leader from taking records now; empty if it does not."""
-        room = self._room.measure()
-        if room.is_exhausted if self._topic in INTERNAL_TOPICS else room.is_short:
-            return room.refusal()
+        room = self._room.measure_free_space()
+        if room.is_exhausted if self._topic in INTERNAL_TOPICS else room.is_low_on_space:
+            return room.format_disk_full_error()
         return "a sync of the log hangs" if self.syncer.overdue else ""
 
     @property
@@ -403,15 +411,15 @@ class LeaderService:
                 self._run_dir,
                 self._key,
                 self.records_end,
-                obstacle=self.obstacle,
-                trimmed=self._trimmed,
-                fail=self._fail,
+                obstacle=self.disk_problem,
+                trimmed=self._on_trimmed,
+                fail=self._fail_request,
             )
         return self._queries
 
-    def described(self) -> LogDescribed:
+    def describe_log(self) -> LogDescribed:
         """The log's size, offsets and other metrics."""
-        idle_ms = [self._now_ms() - producer.last_append_ms for producer in self.log.producers.in_transaction()]
+        idle_ms = [self._now_ms() - producer.last_append_ms for producer in self.log.producers.with_open_transaction()]
         return LogDescribed(
             size=self.log.size,
             segments=len(self.log.segments),
@@ -433,9 +441,9 @@ class LeaderService:
 
     # Replicas -------------------------------------------------------------------------------------------------------
 
-    def slice_changed(self, slice: Slice) -> None:
+    def on_slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
-        self._run(self.machine.slice_changed(slice, self._time()))
+        self._run_effects(self.machine.on_slice_changed(slice, self._time()))
         self._link_tiers()
 
     def _link_tiers(self) -> None:
@@ -443,13 +451,13 @@ class LeaderService:
             self.upkeep.link_tiers(self.machine.progress.slice, self._run_dir, leads=True)
 
     def _send_log(self, effect: SendLog) -> None:
-        lane = _lane(effect.lane)
+        lane = _as_lane(effect.lane)
         try:
             self.feeder.send(lane, effect.offset, effect.max_bytes, effect.message)
         except errors.StorageError as error:
-            self._cannot_feed(lane, error)
+            self._on_send_log_failed(lane, error)
 
-    def _cannot_feed(self, lane: Lane, error: errors.StorageError) -> None:
+    def _on_send_log_failed(self, lane: Lane, error: errors.StorageError) -> None:
         if isinstance(error, DamageError) or isinstance(error.__cause__, FileNotFoundError):
             self._fatal(DamageError(str(error), error.path))
         else:
@@ -461,24 +469,24 @@ class LeaderService:
         message = effect.message
         log.info("%s asks for the ISR %s instead of %s", self.name, message.isr, sorted(self.machine.isr))
 
-        def on_altered(result: PartitionAltered | int) -> None:
+        def on_isr_response(result: PartitionAltered | int) -> None:
             if not isinstance(result, PartitionAltered):
                 # The controller refuses a proposal that another change has overtaken.
                 cause = errors.for_code(result).name if result else "the controller did not answer"
                 log.info("%s: the ISR %s was not granted: %s", self.name, message.isr, cause)
-            self._run(self.machine.altered(effect.number, result, self._time()))
+            self._run_effects(self.machine.on_isr_response(effect.number, result, self._time()))
 
-        self._propose(message, on_altered)
+        self._propose(message, on_isr_response)
 
     # Effects --------------------------------------------------------------------------------------------------------
 
-    def _run(self, effects: list[Effect]) -> None:
+    def _run_effects(self, effects: list[Effect]) -> None:
         if self._closed:
             return
-        self._carry_out(effects)
+        self._dispatch_effects(effects)
         self._alarm.set(self.machine.deadline)
 
-    def _carry_out(self, effects: list[Effect]) -> None:
+    def _dispatch_effects(self, effects: list[Effect]) -> None:
         """Carry out these effects and their consequences.
 
         The order is: one write, one sync, one step of the watermark, then all answers.
@@ -488,33 +496,33 @@ class LeaderService:
             if type(effect) is Answer:
                 _reply(effect.ticket, effect.message)
             elif type(effect) is Write:
-                self._write(effect.batches)
+                self._write_batches(effect.batches)
             elif type(effect) is Commit:
                 self.commits.advance(effect.high_watermark)
-                if self.publisher.unheard:
+                if self.publisher.can_skip_publish:
                     # The log remembers the ends of batches until it is asked for this.
-                    self.log.watermark.position()
+                    self.log.watermark.file_position()
                 else:
-                    self.publisher.publish(self._state(), busy=self.commits.busy)
+                    self.publisher.publish(self._log_state(), busy=self.commits.busy)
             elif type(effect) is Sync:
-                batches, size = self.writer.unsynced()
+                batches, size = self.writer.pop_unsynced_counts()
                 self.syncer.sync(batches, size)
             elif type(effect) is SendLog:
                 self._send_log(effect)
             else:
-                self._carry_out_rare(effect)
+                self._run_rare_effect(effect)
 
-    def _carry_out_rare(self, effect: Notify | Refuse | Tell | Drop | ProposeIsr | GiveUp | Resigned) -> None:
+    def _run_rare_effect(self, effect: Notify | Refuse | Tell | Drop | ProposeIsr | GiveUp | Resigned) -> None:
         match effect:
             case Notify():
-                _reply(effect.ticket, self._state())
+                _reply(effect.ticket, self._log_state())
             case Refuse():
                 self.writer.refuse(effect)
                 _reply(effect.mail.ticket, effect.message)
             case Tell():
-                _lane(effect.lane).tell(effect.message)
+                _as_lane(effect.lane).tell(effect.message)
             case Drop():
-                _lane(effect.lane).close(effect.reason)
+                _as_lane(effect.lane).close(effect.reason)
             case ProposeIsr():
                 self._propose_isr(effect)
             case GiveUp():
@@ -527,12 +535,12 @@ class LeaderService:
             case _:
                 assert_never(effect)
 
-    def _write(self, mail: list[Mail]) -> None:
+    def _write_batches(self, mail: list[Mail]) -> None:
         if self._is_mirrored:
-            settled, broken = write_marked(self.log, self.writer, self._topic, mail, self._now_ms())
+            settled, broken = write_to_mirrored_log(self.log, self.writer, self._topic, mail, self._now_ms())
         else:
             settled, broken = self.writer.write(mail, self._now_ms())
-        self._carry_out(self.machine.written(mail, settled, self.log.end_offset, self._time()))
+        self._dispatch_effects(self.machine.on_written(mail, settled, self.log.end_offset, self._time()))
         if broken is not None:
             self._fatal(broken)
 
@@ -540,34 +548,34 @@ class LeaderService:
         """Offer to give up the leadership, but only if all followers in the ISR have disk space (L15)."""
         if self._time() >= self._warned_at + WARN_AGAIN_S:
             self._warned_at = self._time()
-            log.warning("%s refuses records: %s", self.name, self._room.measure().refusal())
+            log.warning("%s refuses records: %s", self.name, self._room.measure_free_space().format_disk_full_error())
         if all(self._has_room.get(node) for node in self.machine.isr if node != self._node):
             self._on_full()
-        self.loop.call_soon(self._make_room)
+        self.loop.call_soon(self._free_disk_space)
 
-    def _make_room(self) -> None:
+    def _free_disk_space(self) -> None:
         if not self._closed:
-            self.upkeep.make_room()
+            self.upkeep.apply_retention_if_disk_low()
 
-    def _write_deferred(self) -> None:
+    def _publish_deferred_state(self) -> None:
         if self.publisher.deferred:
-            self.publisher.catch_up(self._state())
+            self.publisher.write_deferred_state(self._log_state())
 
-    def _state(self) -> Advanced:
+    def _log_state(self) -> Advanced:
         """The log's present state, for gateways."""
-        segment, position = self.log.watermark.position()
-        state = self.machine.state(segment, position)
+        segment, position = self.log.watermark.file_position()
+        state = self.machine.log_state(segment, position)
         stable, last_abort = self.log.last_stable_offset, self.log.aborts.last_offset
         if stable < self.machine.offsets.high_watermark:
             segment, position = self.log.watermark.stable_position()
             state = replace(state, unstable_from=stable, stable_segment=segment, stable_position=position)
         return state if last_abort < 0 else replace(state, last_abort=last_abort)
 
-    def _tick(self) -> None:
-        self._run(self.machine.tick(self._time()))
+    def _on_timer(self) -> None:
+        self._run_effects(self.machine.tick(self._time()))
 
-    def _synced(self, end: int) -> None:
-        self._run(self.machine.synced(end, self._time()))
+    def _on_synced(self, end: int) -> None:
+        self._run_effects(self.machine.on_synced(end, self._time()))
 
     # Upkeep ---------------------------------------------------------------------------------------------------------
 
@@ -578,27 +586,27 @@ class LeaderService:
         except errors.ConfigError as error:
             raise errors.UnknownServerError(str(error)) from error
         if config.mirror != self.log.config.mirror:
-            self._drain()
+            self._flush_appends()
         self.log.configure(config)
         self._is_mirrored = bool(config.mirror)
         now = self._time()
-        self._run(self.machine.set_durable(config.flush == "ack", now))
-        self._run(self.machine.set_min_insync(config.min_insync_replicas, now))
-        self.upkeep.configured()
-        self._abort_copied()
+        self._run_effects(self.machine.set_durable(config.flush == "ack", now))
+        self._run_effects(self.machine.set_min_insync(config.min_insync_replicas, now))
+        self.upkeep.on_config_changed()
+        self._abort_mirrored_transactions()
 
-    def _trimmed(self, start: int) -> None:
+    def _on_trimmed(self, start: int) -> None:
         """The log or its local tier may begin later now: gateways that read its files must know."""
         offsets, local_start = self.machine.offsets, _local_start(self.log)
-        if (remote := self.upkeep.remote) is not None and remote.remote_end != offsets.remote_end:
+        if (remote := self.upkeep.remote_tier) is not None and remote.remote_end != offsets.remote_end:
             offsets.remote_end = remote.remote_end
-            self.machine.trimmed(offsets.log_start, self._time(), offsets.local_start)
-            self._run([])
+            self.machine.on_trimmed(offsets.log_start, self._time(), offsets.local_start)
+            self._run_effects([])
         if start <= offsets.log_start and local_start == offsets.local_start:
             return
-        self.machine.trimmed(start, self._time(), local_start)
-        self._run([])
-        self.publisher.publish(self._state(), to_all=True)
+        self.machine.on_trimmed(start, self._time(), local_start)
+        self._run_effects([])
+        self.publisher.publish(self._log_state(), to_all=True)
 
 
 def _local_start(of: Log) -> int:
@@ -612,7 +620,7 @@ def _reply(ticket: Ticket, message: Message) -> None:
     asked[0].reply(asked[1], message)
 
 
-def _lane(lane: Hashable) -> Lane:
+def _as_lane(lane: Hashable) -> Lane:
     """A follower's lane, which the machine has only handed back."""
     assert isinstance(lane, Lane)
     return lane

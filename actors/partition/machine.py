@@ -5,11 +5,11 @@ events. An end is exclusive: ``end`` 10 means that records 0 to 9 are there. ``n
 
 A batch is acknowledged in these steps:
 
-1. ``take`` checks all waiting batches, and returns one ``Write`` for them.
-2. ``written`` sends the new batches to the followers, and requests a ``Sync`` if the topic has flush=ack.
-3. ``synced`` raises the leader's *durable end*: the synced end with flush=ack, else the written end. ``fetched`` and
-   ``persisted`` raise a follower's durable end.
-4. After each of these results ``_acknowledge`` advances the high watermark, and answers the batches that are done.
+1. ``admit_batches`` checks all waiting batches, and returns one ``Write`` for them.
+2. ``on_written`` sends the new batches to the followers, and requests a ``Sync`` if the topic has flush=ack.
+3. ``on_synced`` raises the leader's *durable end*: the synced end with flush=ack, else the written end. ``on_follower_fetch`` and
+   ``on_follower_persisted`` raise a follower's durable end.
+4. After each of these results ``_commit_and_acknowledge`` advances the high watermark, and answers the batches that are done.
 
 The ISR is the set of in-sync replicas. The *committed* ISR is the one that the controller has confirmed. The *maximal*
 ISR also has the members of a pending proposal. A *lane* is a connection between two actors. A *slice* is this
@@ -42,7 +42,7 @@ from logeion.log.formats.epochs import EpochCache
 from logeion.wire import errors
 
 from ..messages import Advanced, Appended, FetchLog, PartitionAltered, Persisted, Slice, WriterOpened
-from .effects import Answer, Commit, Effect, Mail, Notify, Refuse, Resigned, Sync, Ticket, Write, Written, refusal
+from .effects import Answer, Commit, Effect, Mail, Notify, Refuse, Resigned, Sync, Ticket, Write, Written, make_refusal
 from .progress import CHECK_S, FollowerTracker, Offsets
 
 ACKS_ALL: Final = -1
@@ -150,26 +150,26 @@ class Machine:
         If the watermark is at the end already, that sync waits for the first append, or for ``sync_inherited``.
         """
         effects: list[Effect] = []
-        if self.unsynced and self.offsets.high_watermark < self.offsets.end:
+        if self.needs_sync and self.offsets.high_watermark < self.offsets.end:
             self._request_sync(effects)
-        self.progress.review_isr(effects, now)
-        self._acknowledge(effects, now)
+        self.progress.propose_isr_if_needed(effects, now)
+        self._commit_and_acknowledge(effects, now)
         self.progress.schedule_tick(now)
         return effects
 
     def sync_inherited(self) -> list[Effect]:
         """Ask for the sync that ``start`` has put off, unless an append has done so."""
         effects: list[Effect] = []
-        if self.unsynced:
+        if self.needs_sync:
             self._request_sync(effects)
         return effects
 
     @property
-    def unsynced(self) -> bool:
+    def needs_sync(self) -> bool:
         """Whether flush=ack needs a further sync."""
         return self.durable and self.synced_end < self.offsets.end
 
-    def take(self, mail: list[Mail]) -> list[Effect]:
+    def admit_batches(self, mail: list[Mail]) -> list[Effect]:
         """Take all waiting batches: refuse some at once, and append the rest by one ``Write``."""
         effects: list[Effect] = []
         accepted: list[Mail] = []
@@ -178,7 +178,7 @@ class Machine:
             if error is None:
                 accepted.append(item)
             else:
-                effects.append(Refuse(item, refusal(error, self.epoch)))
+                effects.append(Refuse(item, make_refusal(error, self.epoch)))
         if accepted:
             effects.append(Write(accepted))
         return effects
@@ -187,7 +187,7 @@ class Machine:
         if item.epoch != self.epoch or self.progress.resigned:
             return self.check_epoch(item.epoch)
         if item.writer and self._writers.get(item.writer) != item.incarnation:
-            return _fenced(item.writer, item.incarnation)
+            return _fenced_writer_error(item.writer, item.incarnation)
         if item.attempt and self._refused_attempts.get(item.writer) == item.attempt:
             return errors.NotEnoughReplicasError("an earlier batch was refused for lack of replicas or disk space")
         if item.acks == ACKS_ALL:
@@ -205,7 +205,7 @@ class Machine:
         if item.attempt:
             self._refused_attempts[item.writer] = item.attempt
 
-    def written(
+    def on_written(
         self, batches: list[Mail], results: list[Written | errors.KafkaError], end: int, now: float
     ) -> list[Effect]:
         """Take the results of a ``Write``, and the log's new end."""
@@ -215,7 +215,7 @@ class Machine:
             if not isinstance(result, Written):
                 if isinstance(result, errors.KafkaStorageError):
                     self._refuse_attempt(item)
-                effects.append(Answer(item.ticket, refusal(result, self.epoch)))
+                effects.append(Answer(item.ticket, make_refusal(result, self.epoch)))
                 continue
             answer = Appended(
                 base_offset=result.first_offset,
@@ -232,13 +232,13 @@ class Machine:
             before, self.offsets.end = self.offsets.end, end
             if self.progress.followers:
                 # Followers work while we sync: their answer may be here first.
-                self.progress.grown(effects, before, now)
-        if self.unsynced:
+                self.progress.on_log_grown(effects, before, now)
+        if self.needs_sync:
             self._request_sync(effects)
-        self._acknowledge(effects, now)
-        if self.waiting:
+        self._commit_and_acknowledge(effects, now)
+        if self.has_pending_appends:
             for item in batches:
-                self.progress.wake_by(max(item.deadline, now + CHECK_S))
+                self.progress.schedule_tick_by(max(item.deadline, now + CHECK_S))
         return effects
 
     def open_writer(self, lane: Hashable, ticket: Ticket, epoch: int, writer: str, incarnation: int) -> list[Effect]:
@@ -248,27 +248,27 @@ class Machine:
         """
         error = self.check_epoch(epoch)
         if error is None and incarnation < self._writers.get(writer, self._forgotten_incarnation):
-            error = _fenced(writer, incarnation)
+            error = _fenced_writer_error(writer, incarnation)
         if error is not None:
-            return [Answer(ticket, refusal(error, self.epoch))]
+            return [Answer(ticket, make_refusal(error, self.epoch))]
         self._writers[writer], self._writer_lanes[writer] = incarnation, lane
         self._lane_writers.setdefault(lane, {})[writer] = None
         self._closed_writers.pop(writer, None)
         self._refused_attempts.pop(writer, None)
         return [Answer(ticket, WriterOpened(end=self.offsets.end))]
 
-    def synced(self, end: int, now: float) -> list[Effect]:
+    def on_synced(self, end: int, now: float) -> list[Effect]:
         """A ``Sync`` is done: everything below ``end`` would survive a power cut."""
         self._syncing = False
         effects: list[Effect] = []
         self.synced_end = max(self.synced_end, end)
-        if self.unsynced:
+        if self.needs_sync:
             self._request_sync(effects)
-        self._acknowledge(effects, now)
+        self._commit_and_acknowledge(effects, now)
         return effects
 
     @property
-    def waiting(self) -> bool:
+    def has_pending_appends(self) -> bool:
         """Whether an append waits for its answer."""
         return bool(self._committing or self._persisting)
 
@@ -276,40 +276,40 @@ class Machine:
         """The topic's ``logeion.flush`` has changed."""
         self.durable = durable
         effects: list[Effect] = []
-        if self.unsynced:
+        if self.needs_sync:
             self._request_sync(effects)
-        self._acknowledge(effects, now)
+        self._commit_and_acknowledge(effects, now)
         return effects
 
     # Followers and the ISR ------------------------------------------------------------------------------------------
 
-    def fetched(self, lane: Hashable, fetch: FetchLog, now: float) -> list[Effect]:
+    def on_follower_fetch(self, lane: Hashable, fetch: FetchLog, now: float) -> list[Effect]:
         """Take a follower's fetch, which also reports the follower's log end and durable end."""
         effects: list[Effect] = []
-        if (follower := self.progress.fetched(effects, lane, fetch, now)) is not None:
-            self._acknowledge(effects, now)
-            self.progress.serve(effects, follower, fetch, now)
+        if (follower := self.progress.on_follower_fetch(effects, lane, fetch, now)) is not None:
+            self._commit_and_acknowledge(effects, now)
+            self.progress.serve_fetch(effects, follower, fetch, now)
         return effects
 
-    def persisted(self, lane: Hashable, message: Persisted, now: float) -> list[Effect]:
+    def on_follower_persisted(self, lane: Hashable, message: Persisted, now: float) -> list[Effect]:
         """A follower reports its durable end."""
         effects: list[Effect] = []
-        if self.progress.persisted(effects, lane, message, now):
-            self._acknowledge(effects, now)
+        if self.progress.on_follower_persisted(effects, lane, message, now):
+            self._commit_and_acknowledge(effects, now)
         return effects
 
-    def slice_changed(self, slice: Slice, now: float) -> list[Effect]:
+    def on_slice_changed(self, slice: Slice, now: float) -> list[Effect]:
         """Node tells what the metadata log says of this partition now."""
         effects: list[Effect] = []
         if self.progress.resigned or slice.applied < self.progress.slice.applied or slice.leader_epoch < self.epoch:
             return effects
         if slice.leader_epoch > self.epoch or slice.leader != self.progress.node:
             return self._resign()
-        self.progress.take_slice(effects, slice, now)
-        self._isr_changed(effects, now)
+        self.progress.on_slice_changed(effects, slice, now)
+        self._on_isr_changed(effects, now)
         return effects
 
-    def altered(self, number: int, result: PartitionAltered | int, now: float) -> list[Effect]:
+    def on_isr_response(self, number: int, result: PartitionAltered | int, now: float) -> list[Effect]:
         """What became of proposal ``number``: committed, refused with a code, or (0) not answered."""
         effects: list[Effect] = []
         if self.progress.resigned:
@@ -317,24 +317,24 @@ class Machine:
         if isinstance(result, PartitionAltered) and result.leader_epoch > self.epoch:
             # The change has cost us the leadership; the slice that says so is on its way.
             return self._resign()
-        self.progress.take_answer(number, result, now)
-        self._isr_changed(effects, now)
+        self.progress.on_isr_response(number, result, now)
+        self._on_isr_changed(effects, now)
         return effects
 
     def set_min_insync(self, min_insync: int, now: float) -> list[Effect]:
         """The topic's ``min.insync.replicas`` has changed."""
         self.progress.set_min_insync(min_insync)
         effects: list[Effect] = []
-        self._acknowledge(effects, now)
+        self._commit_and_acknowledge(effects, now)
         return effects
 
-    def _isr_changed(self, effects: list[Effect], now: float) -> None:
+    def _on_isr_changed(self, effects: list[Effect], now: float) -> None:
         for follower in self.progress.followers.values():
-            if (fetch := self.progress.isr_changed(effects, follower, now)) is not None:
-                self._acknowledge(effects, now)
-                self.progress.serve(effects, follower, fetch, now)
-        self.progress.review_isr(effects, now)
-        self._acknowledge(effects, now)
+            if (fetch := self.progress.on_isr_changed(effects, follower, now)) is not None:
+                self._commit_and_acknowledge(effects, now)
+                self.progress.serve_fetch(effects, follower, fetch, now)
+        self.progress.propose_isr_if_needed(effects, now)
+        self._commit_and_acknowledge(effects, now)
         self.progress.schedule_tick(now)
 
     # Time -----------------------------------------------------------------------------------------------------------
@@ -345,17 +345,17 @@ class Machine:
         if self.progress.resigned:
             return effects
         self.progress.begin_tick(now)
-        self._expire(effects, now)
+        self._expire_appends(effects, now)
         if self.progress.followers or self.progress.slice.recovering:
-            self.progress.review_isr(effects, now)
+            self.progress.propose_isr_if_needed(effects, now)
         if self.progress.followers:
-            self._acknowledge(effects, now)
-            self.progress.answer_parked(effects, now)
-        if self.waiting:
-            self.progress.wake_by(now + CHECK_S)
+            self._commit_and_acknowledge(effects, now)
+            self.progress.complete_parked_fetches(effects, now)
+        if self.has_pending_appends:
+            self.progress.schedule_tick_by(now + CHECK_S)
         return effects
 
-    def _expire(self, effects: list[Effect], now: float) -> None:
+    def _expire_appends(self, effects: list[Effect], now: float) -> None:
         """Fail the appends whose client has given up waiting; their records stay (replication.md, L6)."""
         for waiters in (self._committing, self._persisting):
             late = [waiter for waiter in waiters if waiter.deadline <= now]
@@ -364,34 +364,34 @@ class Machine:
                 error = errors.RequestTimedOutError(
                     f"written, but not acknowledged by the in-sync replicas {sorted(self.isr)} in time"
                 )
-                effects.extend(Answer(waiter.ticket, refusal(error, self.epoch)) for waiter in late)
+                effects.extend(Answer(waiter.ticket, make_refusal(error, self.epoch)) for waiter in late)
 
     # Readers --------------------------------------------------------------------------------------------------------
 
-    def watch(self, lane: Hashable, ticket: Ticket, epoch: int, offset: int) -> list[Effect]:
+    def watch_high_watermark(self, lane: Hashable, ticket: Ticket, epoch: int, offset: int) -> list[Effect]:
         """Notify when the watermark is above ``offset``; a lane's earlier watch is answered with the state as it is.
 
         An ``offset`` of -1 asks for the state as it is, and replaces nothing.
         """
         error = self.check_epoch(epoch)
         if error is not None:
-            return [Answer(ticket, refusal(error, self.epoch))]
+            return [Answer(ticket, make_refusal(error, self.epoch))]
         if offset < self.offsets.high_watermark:
             return [Notify(ticket)]
         earlier = self._watches.get(lane)
         self._watches[lane] = (ticket, offset)
         return [Notify(earlier[0])] if earlier is not None else []
 
-    def lane_closed(self, lane: Hashable, now: float) -> list[Effect]:
+    def on_lane_closed(self, lane: Hashable, now: float) -> list[Effect]:
         """This lane, a gateway's, a follower's or a writer's, is closed."""
         self._watches.pop(lane, None)
         if self._lane_writers:
             self._close_writers(lane)
         if self.progress.followers:
-            self.progress.lane_closed(lane, now)
+            self.progress.on_lane_closed(lane, now)
         return []
 
-    def state(self, segment: int, position: int) -> Advanced:
+    def log_state(self, segment: int, position: int) -> Advanced:
         """The state for gateways; the watermark lies at ``position`` of the segment named by ``segment``."""
         return Advanced(
             epoch=self.epoch,
@@ -412,7 +412,7 @@ class Machine:
             return None
         return errors.NotLeaderOrFollowerError(f"epoch {epoch} was asked, this leader has epoch {self.epoch}")
 
-    def latest(self) -> int:
+    def latest_offset(self) -> int:
         """The offset that ListOffsets calls latest: the watermark.
 
         Raises OffsetNotAvailableError until the watermark has reached the start of this epoch (KIP-207): before, a
@@ -428,23 +428,23 @@ class Machine:
     def trim_target(self, offset: int) -> int:
         """Where DeleteRecords may move the log's start: -1 is the watermark (KIP-107).
 
-        Raises OffsetOutOfRangeError beyond the watermark, but what ``latest`` raises if the leader before this one may
+        Raises OffsetOutOfRangeError beyond the watermark, but what ``latest_offset`` raises if the leader before this one may
         have acknowledged the records in between.
         """
         watermark = self.offsets.high_watermark
         if offset == -1 or watermark < offset <= self.offsets.epoch_start:
-            watermark = self.latest()
+            watermark = self.latest_offset()
         if offset == -1:
             return watermark
         if not 0 <= offset <= watermark:
             raise errors.OffsetOutOfRangeError(f"cannot delete up to {offset}: the high watermark is {watermark}")
         return max(offset, self.offsets.log_start)
 
-    def trimmed(self, log_start: int, now: float, local_start: int = -1) -> None:
+    def on_trimmed(self, log_start: int, now: float, local_start: int = -1) -> None:
         """The log, or its local tier, begins later now."""
         self.offsets.log_start, self.offsets.local_start = log_start, local_start
         if self.progress.followers:
-            self.progress.watermark_moved(now)
+            self.progress.on_watermark_moved(now)
 
     # Inside ---------------------------------------------------------------------------------------------------------
 
@@ -483,7 +483,7 @@ class Machine:
         offsets.high_watermark = lowest
         effects.append(Commit(lowest))
         if progress.followers:
-            progress.watermark_moved(now)
+            progress.on_watermark_moved(now)
         if not self._watches:
             return
         for lane, (ticket, offset) in list(self._watches.items()):
@@ -491,7 +491,7 @@ class Machine:
                 del self._watches[lane]
                 effects.append(Notify(ticket))
 
-    def _acknowledge(self, effects: list[Effect], now: float) -> None:
+    def _commit_and_acknowledge(self, effects: list[Effect], now: float) -> None:
         """Advance the high watermark. Then answer acks=1 up to the durable end, and acks=all up to the watermark."""
         if self.progress.resigned:
             return
@@ -506,7 +506,7 @@ class Machine:
         for waiter in _pop_reached(self._committing, committed):
             if short:
                 error = errors.NotEnoughReplicasAfterAppendError(f"only {len(self.isr)} in-sync replicas are left")
-                effects.append(Answer(waiter.ticket, refusal(error, self.epoch)))
+                effects.append(Answer(waiter.ticket, make_refusal(error, self.epoch)))
             else:
                 effects.append(Answer(waiter.ticket, waiter.answer))
 
@@ -516,7 +516,7 @@ class Machine:
         self.progress.resign(effects)
         error = self.check_epoch(self.epoch)
         assert error is not None
-        answer = refusal(error, self.epoch)
+        answer = make_refusal(error, self.epoch)
         for waiters in (self._persisting, self._committing):
             effects.extend(Answer(waiter.ticket, answer) for waiter in waiters)
             waiters.clear()
@@ -544,7 +544,7 @@ def _pop_reached(waiters: list[_Waiter], end: int) -> list[_Waiter]:
     return reached
 
 
-def _fenced(writer: str, incarnation: int) -> errors.KafkaError:
+def _fenced_writer_error(writer: str, incarnation: int) -> errors.KafkaError:
     return errors.InvalidProducerEpochError(
         f"incarnation {incarnation} of writer {writer} has no session here (any more)"
     )

@@ -33,12 +33,12 @@ async def leave_journal(leader: LeaderService) -> None:
         await asyncio.sleep(LOOK_S)
 
 
-async def settle(leader: LeaderService) -> bool:
+async def wait_until_idle(leader: LeaderService) -> bool:
     """Wait until no batch of this host's gateways and no sync is under way. False: the leader has to stay."""
     deadline = leader.loop.time() + SETTLE_S
     holding: set[Lane] = set()
     while leader.loop.time() < deadline:
-        sending = next((lane for lane in leader.publisher.gateways if lane not in holding), None)
+        sending = next((lane for lane in leader.publisher.gateway_lanes if lane not in holding), None)
         if sending is not None:
             with contextlib.suppress(LaneError):
                 await sending.request(HoldAppends(), timeout_s=ASK_S)
@@ -48,7 +48,7 @@ async def settle(leader: LeaderService) -> bool:
             await asyncio.sleep(LOOK_S)
         else:
             return True
-    for lane in leader.publisher.gateways:
+    for lane in leader.publisher.gateway_lanes:
         lane.tell(ResumeAppends())
     log.info("the move of %s is called off: a batch or a sync is still under way after %g s", leader.name, SETTLE_S)
     return False

@@ -115,11 +115,11 @@ class FollowerTracker:
 
     # Fetches --------------------------------------------------------------------------------------------------------
 
-    def fetched(self, effects: list[Effect], lane: Hashable, fetch: FetchLog, now: float) -> Follower | None:
-        """See ``Machine.fetched``. Returns the follower if its log agrees with the leader's: ``serve`` must follow."""
+    def on_follower_fetch(self, effects: list[Effect], lane: Hashable, fetch: FetchLog, now: float) -> Follower | None:
+        """See ``Machine.on_follower_fetch``. Returns the follower if its log agrees with the leader's: ``serve_fetch`` must follow."""
         code = self._fetch_error_code(fetch)
         if code:
-            effects.append(Tell(lane, self._answer_header(code=code)))
+            effects.append(Tell(lane, self._fetch_response_header(code=code)))
             return None
         follower = self.followers[fetch.node]
         if follower.lane != lane:
@@ -130,66 +130,66 @@ class FollowerTracker:
                 effects.append(Drop(follower.lane, "this replica fetches on another lane now"))
             if follower.incarnation < 0 and self._may_still_connect(follower, now):
                 follower.caught_up_at = now
-            follower.begin(lane, fetch, self._offsets.end, now)
+            follower.on_connected(lane, fetch, self._offsets.end, now)
         follower.parked = None
-        follower.heard(fetch.partition_epoch)
+        follower.update_partition_epoch(fetch.partition_epoch)
         other_directory = follower.directory_id not in ("", fetch.directory_id)
         if follower.lost or other_directory or fetch.offset < follower.acknowledged:
             if fetch.node in self.isr.maximal:
                 follower.lost = True
                 follower.end = -1
-                self._park(follower, fetch, now)
-                self.review_isr(effects, now)
+                self._park_fetch(follower, fetch, now)
+                self.propose_isr_if_needed(effects, now)
                 return None
             follower.acknowledged = follower.end = -1
-        agrees = self._take_fetch(effects, follower, fetch, now)
+        agrees = self._record_fetch(effects, follower, fetch, now)
         if follower.member and follower.end < self._offsets.end:
-            self.wake_by(now + CHECK_S)
+            self.schedule_tick_by(now + CHECK_S)
         return follower if agrees else None
 
-    def _take_fetch(self, effects: list[Effect], follower: Follower, fetch: FetchLog, now: float) -> bool:
+    def _record_fetch(self, effects: list[Effect], follower: Follower, fetch: FetchLog, now: float) -> bool:
         """Count the fetch of a follower that has lost nothing. Returns False if the fetch is refused instead."""
         lane, follower.directory_id = follower.lane, fetch.directory_id
         if fetch.offset < self._offsets.log_start:
-            effects.append(Tell(lane, self._answer_header(code=OffsetOutOfRangeError.code)))
+            effects.append(Tell(lane, self._fetch_response_header(code=OffsetOutOfRangeError.code)))
             return False
         if fetch.last_epoch >= 0:
             epoch, end = self._epoch_end(fetch.last_epoch)
-            if epoch < fetch.last_epoch or end < fetch.offset or self._cannot_compare(fetch):
+            if epoch < fetch.last_epoch or end < fetch.offset or self._cannot_check_divergence(fetch):
                 follower.offset = -1
                 effects.append(
                     self._request_truncation(
-                        lane, fetch, end, self._answer_header(diverging_epoch=epoch, diverging_end=end)
+                        lane, fetch, end, self._fetch_response_header(diverging_epoch=epoch, diverging_end=end)
                     )
                 )
                 return False
         if fetch.offset > self._offsets.end:
             effects.append(
                 self._request_truncation(
-                    lane, fetch, self._offsets.end, self._answer_header(code=OffsetOutOfRangeError.code)
+                    lane, fetch, self._offsets.end, self._fetch_response_header(code=OffsetOutOfRangeError.code)
                 )
             )
             return False
         if fetch.offset < self._offsets.local_start:
             # This comes after the comparison, so that a follower keeps diverging committed records (F4).
-            moved = self._answer_header(code=OffsetMovedToTieredStorageError.code)
+            moved = self._fetch_response_header(code=OffsetMovedToTieredStorageError.code)
             effects.append(Tell(lane, replace(moved, local_start=self._offsets.local_start)))
             return False
         follower.offset = fetch.offset
         follower.high_watermark, follower.log_start = fetch.high_watermark, fetch.log_start
-        follower.progress(min(fetch.durable_end, fetch.offset), self._offsets.end, now)
+        follower.update_durable_end(min(fetch.durable_end, fetch.offset), self._offsets.end, now)
         if follower.node not in self.isr.maximal:
-            self.review_isr(effects, now)
+            self.propose_isr_if_needed(effects, now)
         return True
 
-    def serve(self, effects: list[Effect], follower: Follower, fetch: FetchLog, now: float) -> None:
+    def serve_fetch(self, effects: list[Effect], follower: Follower, fetch: FetchLog, now: float) -> None:
         """Answer or park a fetch that has been counted. The answer has the watermark that this fetch has moved."""
         if fetch.offset < self._offsets.end:
-            self._send(effects, follower, fetch)
+            self._send_records(effects, follower, fetch)
         else:
-            self._park(follower, fetch, now)
+            self._park_fetch(follower, fetch, now)
             if self._has_stale_offsets(follower):
-                self.watermark_moved(now)
+                self.on_watermark_moved(now)
 
     def _request_truncation(self, lane: Hashable, fetch: FetchLog, end: int, answer: LogFetched) -> Effect:
         """Have the follower truncate to ``end``, unless it would lose committed records and can lead instead (D9).
@@ -214,7 +214,7 @@ class FollowerTracker:
             return StaleBrokerEpochError.code
         return 0
 
-    def _cannot_compare(self, fetch: FetchLog) -> bool:
+    def _cannot_check_divergence(self, fetch: FetchLog) -> bool:
         """Whether the follower's last records are deleted here, and may differ from those that this log had.
 
         The follower then begins anew. Records below its own watermark are committed, and so are those of the ISR.
@@ -225,11 +225,13 @@ class FollowerTracker:
 
     def _epoch_end(self, asked: int) -> tuple[int, int]:
         """The largest epoch not above the one asked, and where it ends in our log."""
-        epoch, end = self.epochs.end_of(asked, self._offsets.end)
+        epoch, end = self.epochs.end_offset_for(asked, self._offsets.end)
         # The asked epoch is above all epochs of this log, so the whole log belongs to lower epochs.
         return (epoch, end) if epoch >= 0 else (max(self.epochs.latest, 0), self._offsets.end)
 
-    def _answer_header(self, *, code: int = 0, diverging_epoch: int = -1, diverging_end: int = -1) -> LogFetched:
+    def _fetch_response_header(
+        self, *, code: int = 0, diverging_epoch: int = -1, diverging_end: int = -1
+    ) -> LogFetched:
         return LogFetched(
             epoch=self.epoch,
             log_start=self._offsets.log_start,
@@ -241,20 +243,20 @@ class FollowerTracker:
             remote_end=self._offsets.remote_end,
         )
 
-    def _send(self, effects: list[Effect], follower: Follower, fetch: FetchLog) -> None:
+    def _send_records(self, effects: list[Effect], follower: Follower, fetch: FetchLog) -> None:
         follower.parked = None
         follower.high_watermark, follower.log_start = self._offsets.high_watermark, self._offsets.log_start
         follower.remote_end = self._offsets.remote_end
-        effects.append(SendLog(follower.lane, fetch.offset, fetch.max_bytes, self._answer_header()))
+        effects.append(SendLog(follower.lane, fetch.offset, fetch.max_bytes, self._fetch_response_header()))
 
-    def _park(self, follower: Follower, fetch: FetchLog, now: float) -> None:
+    def _park_fetch(self, follower: Follower, fetch: FetchLog, now: float) -> None:
         follower.parked = fetch
         follower.parked_until = now + fetch.wait_ms / 1000
-        self.wake_by(follower.parked_until)
+        self.schedule_tick_by(follower.parked_until)
 
     # Ends -----------------------------------------------------------------------------------------------------------
 
-    def persisted(self, effects: list[Effect], lane: Hashable, message: Persisted, now: float) -> bool:
+    def on_follower_persisted(self, effects: list[Effect], lane: Hashable, message: Persisted, now: float) -> bool:
         """Take a follower's durable end. Returns whether that end has risen.
 
         The end counts only up to the follower's last fetch that agreed with this log: later records may be of another
@@ -267,26 +269,26 @@ class FollowerTracker:
             return False
         if message.epoch != self.epoch or message.incarnation != follower.incarnation or follower.lost:
             return False
-        news = follower.heard(message.partition_epoch)
+        news = follower.update_partition_epoch(message.partition_epoch)
         end = min(message.durable_end, follower.offset)
         risen = end > follower.end
         if risen:
-            follower.progress(end, self._offsets.end, now)
+            follower.update_durable_end(end, self._offsets.end, now)
         may_join = risen and follower.node not in self.isr.maximal
         if may_join or (news and not risen):
-            self.review_isr(effects, now)
+            self.propose_isr_if_needed(effects, now)
         return risen
 
-    def grown(self, effects: list[Effect], before: int, now: float) -> None:
+    def on_log_grown(self, effects: list[Effect], before: int, now: float) -> None:
         """The log has grown: answer the parked fetches."""
         for follower in self.followers.values():
             if follower.incarnation < 0 and self._may_still_connect(follower, now, before):
                 # The follower has not fetched in this epoch yet, and was not missed until now.
                 follower.caught_up_at = now
-            follower.grown(before, self._offsets.end, now)
+            follower.on_leader_log_grown(before, self._offsets.end, now)
             if follower.parked is not None and not follower.lost:
-                self._send(effects, follower, follower.parked)
-        self.wake_by(now + CHECK_S)
+                self._send_records(effects, follower, follower.parked)
+        self.schedule_tick_by(now + CHECK_S)
 
     def lowest_end(self, lowest: int, now: float) -> int:
         """The lowest durable end in the maximal ISR and among followers about to join, which must not be outrun."""
@@ -296,7 +298,7 @@ class FollowerTracker:
                 follower = followers.get(node)
                 lowest = min(lowest, -1 if follower is None else follower.end)
         for node, follower in followers.items():
-            if node not in maximal and follower.end < lowest and self._keeps_up(follower, now):
+            if node not in maximal and follower.end < lowest and self._can_join_isr(follower, now):
                 lowest = follower.end
         return lowest
 
@@ -312,22 +314,22 @@ class FollowerTracker:
             return True
         if lowest == self._offsets.epoch_start and self._gap is None:
             self._gap = (self.epochs.epoch_at(lowest - 1), self.epoch)
-            self.review_isr(effects, now)
+            self.propose_isr_if_needed(effects, now)
         return False
 
-    def lane_closed(self, lane: Hashable, now: float) -> None:
+    def on_lane_closed(self, lane: Hashable, now: float) -> None:
         """A lane is closed, perhaps a follower's."""
         for follower in self.followers.values():
             if follower.lane == lane:
-                follower.closed(self._offsets.end, now)
+                follower.on_disconnected(self._offsets.end, now)
         self.schedule_tick(now)
 
     # The ISR --------------------------------------------------------------------------------------------------------
 
-    def take_slice(self, effects: list[Effect], slice: Slice, now: float) -> None:
+    def on_slice_changed(self, effects: list[Effect], slice: Slice, now: float) -> None:
         """Take a newer state of the partition, in this leader epoch."""
         self.slice = slice
-        self.isr.heard(slice, now)
+        self.isr.on_slice_changed(slice, now)
         self._gap_known |= self._gap is not None and slice.epoch_gap == self._gap
         for node in [node for node in self.followers if node not in slice.replicas]:
             gone = self.followers.pop(node)
@@ -335,11 +337,11 @@ class FollowerTracker:
                 effects.append(Drop(gone.lane, "not a replica of this partition any more"))
         self._add_followers(now)
 
-    def take_answer(self, number: int, result: PartitionAltered | int, now: float) -> None:
+    def on_isr_response(self, number: int, result: PartitionAltered | int, now: float) -> None:
         """Take the controller's answer to a proposal, in this leader epoch."""
         if isinstance(result, PartitionAltered) and number == self.isr.number and self._proposed_gap is not None:
             self._gap_known = True
-        self.isr.answered(number, result, now)
+        self.isr.on_proposal_response(number, result, now)
         self._update_min_isr()
 
     def set_min_insync(self, min_insync: int) -> None:
@@ -360,9 +362,9 @@ class FollowerTracker:
                     node, now if member else NEVER, member=member, left_at=-1 if member else self.isr.partition_epoch
                 )
 
-    def isr_changed(self, effects: list[Effect], follower: Follower, now: float) -> FetchLog | None:
-        """Update this follower's ISR membership. Returns a fetch that counts only now: ``serve`` must follow."""
-        follower.note_membership(follower.node in self.isr.committed, self.isr.partition_epoch)
+    def on_isr_changed(self, effects: list[Effect], follower: Follower, now: float) -> FetchLog | None:
+        """Update this follower's ISR membership. Returns a fetch that counts only now: ``serve_fetch`` must follow."""
+        follower.set_isr_membership(follower.node in self.isr.committed, self.isr.partition_epoch)
         if not follower.lost or follower.node in self.isr.maximal:
             return None
         # The follower is out of the ISR, so it may go on from the records that it still has.
@@ -370,21 +372,21 @@ class FollowerTracker:
         follower.acknowledged = follower.end = -1
         follower.caught_up_at = NEVER
         fetch, follower.parked = follower.parked, None
-        return fetch if fetch is not None and self._take_fetch(effects, follower, fetch, now) else None
+        return fetch if fetch is not None and self._record_fetch(effects, follower, fetch, now) else None
 
-    def review_isr(self, effects: list[Effect], now: float) -> None:
+    def propose_isr_if_needed(self, effects: list[Effect], now: float) -> None:
         """Propose the ISR as it should be, if that differs from the committed ISR and no proposal is pending."""
         isr = self.isr
-        if isr.must_repeat(now):
+        if isr.must_resend_proposal(now):
             assert isr.proposed is not None
-            self._propose(effects, isr.proposed, self._proposed_epochs)
+            self._propose_isr(effects, isr.proposed, self._proposed_epochs)
         elif isr.may_propose(now):
             wanted, needed = {self.node}, max(self._offsets.high_watermark, self._offsets.epoch_start)
             for node, follower in self.followers.items():
                 if node in isr.committed:
-                    if not self._must_leave(follower, now):
+                    if not self._must_leave_isr(follower, now):
                         wanted.add(node)
-                elif follower.end >= needed and self._keeps_up(follower, now):
+                elif follower.end >= needed and self._can_join_isr(follower, now):
                     wanted.add(node)
             if (
                 wanted != isr.committed
@@ -392,15 +394,15 @@ class FollowerTracker:
                 or (self._gap is not None and not self._gap_known)
             ):
                 self._proposed_gap = self._gap
-                self._propose(effects, frozenset(wanted), {node: self._broker_epoch(node) for node in wanted})
+                self._propose_isr(effects, frozenset(wanted), {node: self._broker_epoch(node) for node in wanted})
         if isr.next_at is not None and isr.next_at > now:
-            self.wake_by(isr.next_at)
+            self.schedule_tick_by(isr.next_at)
 
     def _must_report_recovery(self) -> bool:
         """Whether we were elected uncleanly, and the controller does not know yet that we have recovered (KIP-704)."""
         return self.slice.recovering and self.slice.partition_epoch >= self.isr.partition_epoch
 
-    def _propose(self, effects: list[Effect], wanted: frozenset[int], epochs: dict[int, int]) -> None:
+    def _propose_isr(self, effects: list[Effect], wanted: frozenset[int], epochs: dict[int, int]) -> None:
         """Propose these members, each with the broker epoch in which it has qualified.
 
         A node that has registered again since then may have lost records, so a repeated proposal must not vouch for
@@ -427,7 +429,7 @@ class FollowerTracker:
         follower = self.followers.get(node)
         return -1 if follower is None else follower.broker_epoch
 
-    def _must_leave(self, follower: Follower, now: float) -> bool:
+    def _must_leave_isr(self, follower: Follower, now: float) -> bool:
         peer = self.slice.peers.get(follower.node)
         if peer is None or not peer.eligible or follower.lost:
             return True
@@ -446,7 +448,7 @@ class FollowerTracker:
             return False
         return self._offsets.high_watermark >= (self._offsets.end if end is None else end)
 
-    def _keeps_up(self, follower: Follower, now: float) -> bool:
+    def _can_join_isr(self, follower: Follower, now: float) -> bool:
         """Whether a follower outside the ISR is eligible and close enough to join."""
         peer = self.slice.peers.get(follower.node)
         if follower.lane is None or follower.lost or peer is None or not peer.eligible:
@@ -464,13 +466,13 @@ class FollowerTracker:
         self.deadline = None
         for follower in self.followers.values():
             if follower.lane is not None:
-                effects.append(Tell(follower.lane, self._answer_header(code=NotLeaderOrFollowerError.code)))
+                effects.append(Tell(follower.lane, self._fetch_response_header(code=NotLeaderOrFollowerError.code)))
                 effects.append(Drop(follower.lane, f"the leader of epoch {self.epoch} has resigned"))
         self.followers.clear()
 
     # Time -----------------------------------------------------------------------------------------------------------
 
-    def wake_by(self, at: float) -> None:
+    def schedule_tick_by(self, at: float) -> None:
         """Ask for a tick at this time at the latest."""
         if self.deadline is None or at < self.deadline:
             self.deadline = at
@@ -483,13 +485,13 @@ class FollowerTracker:
                 follower.caught_up_at = min(now, follower.caught_up_at + late_s)
                 follower.mark_at = min(now, follower.mark_at + late_s)
 
-    def watermark_moved(self, now: float) -> None:
+    def on_watermark_moved(self, now: float) -> None:
         """Parked followers will be told of the watermark (or the log's start), together with all that follows soon."""
         if self._watermark_at is None:
             self._watermark_at = now + WATERMARK_S
-            self.wake_by(self._watermark_at)
+            self.schedule_tick_by(self._watermark_at)
 
-    def answer_parked(self, effects: list[Effect], now: float) -> None:
+    def complete_parked_fetches(self, effects: list[Effect], now: float) -> None:
         """Answer fetches that were parked long enough, tell of the watermark, and plan the next tick."""
         news = self._watermark_at is not None and self._watermark_at <= now
         if news:
@@ -500,16 +502,16 @@ class FollowerTracker:
             over = follower.parked_until is not None and follower.parked_until <= now
             if over and follower.parked.may_stand and not follower.lost:
                 follower.parked_until = None
-                self._tell_watermark(effects, follower)
+                self._send_watermark(effects, follower)
                 effects.append(Tell(follower.lane, FetchStands(epoch=self.epoch)))
             elif over:
                 follower.parked = None
                 # The log of a follower that has lost records was not compared with the leader's log, so that follower
                 # must not take the watermark.
                 code = ReplicaNotAvailableError.code if follower.lost else 0
-                effects.append(Tell(follower.lane, self._answer_header(code=code)))
+                effects.append(Tell(follower.lane, self._fetch_response_header(code=code)))
             elif news and not follower.lost:
-                self._tell_watermark(effects, follower)
+                self._send_watermark(effects, follower)
         self.schedule_tick(now)
 
     def _has_stale_offsets(self, follower: Follower) -> bool:
@@ -517,7 +519,7 @@ class FollowerTracker:
         is_behind = follower.high_watermark < offsets.high_watermark or follower.log_start < offsets.log_start
         return is_behind or follower.remote_end < offsets.remote_end
 
-    def _tell_watermark(self, effects: list[Effect], follower: Follower) -> None:
+    def _send_watermark(self, effects: list[Effect], follower: Follower) -> None:
         watermark, start, remote_end = self._offsets.high_watermark, self._offsets.log_start, self._offsets.remote_end
         if self._has_stale_offsets(follower):
             follower.high_watermark, follower.log_start, follower.remote_end = watermark, start, remote_end
@@ -527,13 +529,13 @@ class FollowerTracker:
     def schedule_tick(self, now: float) -> None:
         """Plan the next tick."""
         if self._watermark_at is not None:
-            self.wake_by(self._watermark_at)
+            self.schedule_tick_by(self._watermark_at)
         for follower in self.followers.values():
             if follower.parked is not None and follower.parked_until is not None:
-                self.wake_by(follower.parked_until)
+                self.schedule_tick_by(follower.parked_until)
             if self._may_still_connect(follower, now):
-                self.wake_by(follower.caught_up_at + ABSENT_S)
-            elif not follower.is_current(self._offsets.end) and (
-                follower.node in self.isr.maximal or self._keeps_up(follower, now)
+                self.schedule_tick_by(follower.caught_up_at + ABSENT_S)
+            elif not follower.is_caught_up(self._offsets.end) and (
+                follower.node in self.isr.maximal or self._can_join_isr(follower, now)
             ):
-                self.wake_by(now + CHECK_S)
+                self.schedule_tick_by(now + CHECK_S)

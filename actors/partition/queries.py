@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from logeion.log.log import Log
-from logeion.log.reading.lookup import search
+from logeion.log.reading.lookup import find_offset_by_timestamp
 from logeion.log.reading.records_end import RECORDS_END, RecordsEnd
 from logeion.log.steps import Steps, Wait
 from logeion.wire import errors
@@ -27,9 +27,9 @@ from ..messages import (
 )
 from ..runtime.loop.pacer import Line
 from ..runtime.system import System
-from ..storage.remote_view import RemoteReads, unanswered
+from ..storage.remote_view import RemoteReads, error_from_reply
 from ..storage.upkeep import Upkeep
-from .copies import padded_to
+from .copies import padding_end_offset
 from .effects import Ticket
 from .machine import Machine
 
@@ -75,40 +75,40 @@ class Queries(Component):
     @handles(FindOffset)
     def _find_offset(self, lane: Lane, request: int, message: FindOffset) -> OffsetFound | None:
         if message.timestamp >= 0 or message.timestamp == NEWEST:
-            self._slow_line(message.epoch).add(self._search(lane, request, message))
+            self._slow_job_queue(message.epoch).add(self._search_by_timestamp(lane, request, message))
             return None
         self._check_epoch(message.epoch)
         if message.probe and (obstacle := self._obstacle()):
             raise errors.KafkaStorageError(obstacle)
         if message.timestamp == RECORDS_END:
-            return OffsetFound(offset=self._records_end.search(self.loop.time()))
+            return OffsetFound(offset=self._records_end.search_backwards(self.loop.time()))
         if message.timestamp == EARLIEST and message.trim_offset >= 0:
-            freed = self._log.retention.count_freed(message.trim_offset)
+            freed = self._log.retention.freeable_bytes_before(message.trim_offset)
             return OffsetFound(offset=self._machine.offsets.log_start, freed_bytes=freed)
         if message.timestamp == PADDED_TO:
-            return OffsetFound(offset=padded_to(self._log))
-        return self._find(message.timestamp, read_committed=message.read_committed)
+            return OffsetFound(offset=padding_end_offset(self._log))
+        return self._find_special_offset(message.timestamp, read_committed=message.read_committed)
 
     @handles(FindEpochEnd)
     def _find_epoch_end(self, lane: Lane, request: int, message: FindEpochEnd) -> EpochEndFound:
         self._check_epoch(message.epoch)
-        epoch, end = self._log.epoch_end(message.asked_epoch)
+        epoch, end = self._log.end_offset_for_epoch(message.asked_epoch)
         return EpochEndFound(leader_epoch=epoch, end_offset=end)
 
     @handles(TrimLog)
     def _trim_log(self, lane: Lane, request: int, message: TrimLog) -> None:
-        line = self._slow_line(message.epoch)
+        line = self._slow_job_queue(message.epoch)
         line.add(self._trim(lane, request, message.epoch, self._machine.trim_target(message.offset)))
 
     def _check_epoch(self, epoch: int) -> None:
         if (error := self._machine.check_epoch(epoch)) is not None:
             raise error
 
-    def _find(self, timestamp: int, *, read_committed: bool) -> OffsetFound:
+    def _find_special_offset(self, timestamp: int, *, read_committed: bool) -> OffsetFound:
         machine = self._machine
         end = self._log.last_stable_offset if read_committed else machine.high_watermark
         if timestamp == LATEST:
-            offset = min(machine.latest(), end)
+            offset = min(machine.latest_offset(), end)
         elif timestamp == EARLIEST:
             offset = machine.offsets.log_start
         elif timestamp == EARLIEST_LOCAL:
@@ -123,30 +123,30 @@ class Queries(Component):
 
     def _find_tiered(self, timestamp: int) -> int:
         """The last uploaded offset (KIP-1005), or the next one to upload (KIP-1023); -1 if none is known."""
-        remote, offsets = self._upkeep.remote, self._machine.offsets
+        remote, offsets = self._upkeep.remote_tier, self._machine.offsets
         if timestamp == LATEST_TIERED:
             return remote.remote_end - 1 if remote is not None and remote.remote_end > offsets.log_start else -1
         if remote is None:
             return offsets.log_start if offsets.local_start < 0 else -1
         return max(remote.remote_end, offsets.log_start)
 
-    def _slow_line(self, epoch: int) -> Line:
+    def _slow_job_queue(self, epoch: int) -> Line:
         """The line for searches and trims, if it has room. One request may ask every leader of the process for one."""
         self._check_epoch(epoch)
-        if self._slow.jobs + self._remote_searches >= SLOW_JOBS_MAX:
+        if self._slow.job_count + self._remote_searches >= SLOW_JOBS_MAX:
             raise errors.RequestTimedOutError(
                 f"{SLOW_JOBS_MAX} searches and trims wait at this partition; ask again later"
             )
         return self._slow
 
     def _trim(self, lane: Lane, request: int, epoch: int, offset: int) -> Steps[None]:
-        def wanted(go_on: Callable[[], None]) -> bool:
+        def confirm_epoch(go_on: Callable[[], None]) -> bool:
             if (error := self._machine.check_epoch(epoch)) is not None:
                 self._fail((lane, request), error)
                 go_on()
             return error is None
 
-        def answer(go_on: Callable[[], None], result: Callable[[], int]) -> None:
+        def on_trim_done(go_on: Callable[[], None], result: Callable[[], int]) -> None:
             try:
                 self._trimmed(result())
             except (errors.KafkaError, errors.StorageError) as error:
@@ -155,13 +155,15 @@ class Queries(Component):
                 lane.reply(request, LogTrimmed(low_watermark=self._machine.offsets.log_start))
             go_on()
 
-        yield Wait(lambda go_on: self._upkeep.trim(offset, partial(answer, go_on), partial(wanted, go_on)))
+        yield Wait(
+            lambda go_on: self._upkeep.queue_trim(offset, partial(on_trim_done, go_on), partial(confirm_epoch, go_on))
+        )
 
-    def _search(self, lane: Lane, request: int, message: FindOffset) -> Steps[None]:
+    def _search_by_timestamp(self, lane: Lane, request: int, message: FindOffset) -> Steps[None]:
         # A new leader's search may end below acknowledged records (KIP-207).
         whole = self._machine.offsets.high_watermark >= self._machine.offsets.epoch_start
         try:
-            found = yield from search(self._log, message.timestamp)
+            found = yield from find_offset_by_timestamp(self._log, message.timestamp)
             self._check_epoch(message.epoch)
         except (errors.KafkaError, errors.StorageError) as error:
             self._fail((lane, request), error)
@@ -169,9 +171,9 @@ class Queries(Component):
         offset, timestamp, epoch = found or (-1, -1, -1)
         local = OffsetFound(offset=offset, timestamp=timestamp, leader_epoch=epoch)
         if self._log.start_offset < self._log.local_start:
-            self._search_remote(message, local, partial(self._searched, lane, request, message, whole))
+            self._search_remote(message, local, partial(self._on_search_done, lane, request, message, whole))
         else:
-            self._searched(lane, request, message, whole, local)
+            self._on_search_done(lane, request, message, whole, local)
 
     def _search_remote(
         self, query: FindOffset, local: OffsetFound, done: Callable[[OffsetFound | errors.KafkaError], None]
@@ -190,7 +192,7 @@ class Queries(Component):
             if isinstance(reply, OffsetFound):
                 done(reply if reply.offset >= 0 else local)
             else:
-                done(unanswered(reply))
+                done(error_from_reply(reply))
 
         newest = query.timestamp == NEWEST
         request = SearchRemote(
@@ -203,9 +205,9 @@ class Queries(Component):
             newest=newest,
         )
         self._remote_searches += 1
-        reads.call(request, on_reply)
+        reads.send_request(request, on_reply)
 
-    def _searched(
+    def _on_search_done(
         self, lane: Lane, request: int, message: FindOffset, whole: bool, found: OffsetFound | errors.KafkaError
     ) -> None:
         if isinstance(found, errors.KafkaError):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from logeion.schemas.errors import PayloadError
-from logeion.schemas.framing import unframe
+from logeion.schemas.framing import parse_wire_format
 
 from ..messages import SchemaUse, SchemaVerdict
 
@@ -28,14 +28,14 @@ class SchemaIds:
         """Raises ``PayloadError``."""
         if header is None and bytes(data[:5]) == self._passed.get(part):
             return
-        framed = unframe(bytes(data[:_START_BYTES]), None if header is None else bytes(header[:_START_BYTES]))
+        framed = parse_wire_format(bytes(data[:_START_BYTES]), None if header is None else bytes(header[:_START_BYTES]))
         use = SchemaUse(part, self._strategies[part], framed.schema_id)
         if use not in self.used and len(self.used) >= SCHEMAS_MAX:
             raise PayloadError(f"the batch names more than {SCHEMAS_MAX} schemas; send smaller batches")
         self.used.add(use)
         verdict = self._verdicts.get(use)
         if verdict is None or (
-            verdict.refusal and not (verdict.paths and framed.payload("PROTOBUF")[1] in verdict.paths)
+            verdict.refusal and not (verdict.paths and framed.payload_and_indexes("PROTOBUF")[1] in verdict.paths)
         ):
             self.doubtful.add(use)
             raise PayloadError("its schema is unknown" if verdict is None else verdict.refusal)

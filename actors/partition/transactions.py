@@ -49,7 +49,7 @@ class Transactions:
 
     # Batches
 
-    def note_batch(self, header: BatchHeader) -> None:
+    def record_batch(self, header: BatchHeader) -> None:
         """A producer's transactional batch has arrived. The log lets a new producer begin at any sequence, but a later
         batch must not pass this one if it is refused: the producer may split it and send it again."""
         producer = (header.producer_id, header.producer_epoch)
@@ -60,7 +60,7 @@ class Transactions:
             if len(self._first) > NEW_MAX:
                 del self._first[next(iter(self._first))]
 
-    def would_open(self, header: BatchHeader) -> bool:
+    def would_open_transaction(self, header: BatchHeader) -> bool:
         """Whether this transactional batch needs verification. A duplicate or a fenced batch does not."""
         known = self._producers.get(header.producer_id)
         if known is None or known.epoch != header.producer_epoch:
@@ -70,7 +70,7 @@ class Transactions:
         sequences = (header.base_sequence, header.last_sequence)
         return all((batch.first_sequence, batch.last_sequence) != sequences for batch in known.batches)
 
-    def ended_since(self, header: BatchHeader, offset: int) -> bool:
+    def has_ended_since(self, header: BatchHeader, offset: int) -> bool:
         """Whether a marker from ``offset`` on has ended a transaction of this batch's producer epoch, and kept that
         epoch."""
         last = self._last.get(header.producer_id)
@@ -78,13 +78,13 @@ class Transactions:
             return False
         return last.marker.producer_epoch == header.producer_epoch and last.marker.transaction_version < EPOCH_EACH
 
-    def objection(self, header: BatchHeader, enlisted_at: int, from_zero: bool) -> KafkaError | None:
+    def append_error(self, header: BatchHeader, enlisted_at: int, from_zero: bool) -> KafkaError | None:
         """The error for a transactional batch that must not be appended; see ``Append``."""
         # A group's batch has no sequence. If the group has held it, the next transaction may be open already.
-        late = header.base_sequence < 0 <= enlisted_at and self.ended_since(header, enlisted_at)
-        if not late and not self.would_open(header):
+        late = header.base_sequence < 0 <= enlisted_at and self.has_ended_since(header, enlisted_at)
+        if not late and not self.would_open_transaction(header):
             return None
-        if enlisted_at < 0 or self.ended_since(header, enlisted_at):
+        if enlisted_at < 0 or self.has_ended_since(header, enlisted_at):
             return InvalidTxnStateError(f"producer {header.producer_id} has no ongoing transaction with this partition")
         if enlisted_at < self._epoch_start and header.producer_id in self._producers:
             return NotEnoughReplicasError("the leader changed while the transaction was verified: send the batch again")
@@ -121,7 +121,7 @@ class Transactions:
             )
         return None
 
-    def note_marker(self, marker: WriteMarker, offset: int) -> None:
+    def record_marker(self, marker: WriteMarker, offset: int) -> None:
         """This marker is in the log."""
         self._first.pop((marker.producer_id, marker.producer_epoch), None)
         self._last[marker.producer_id] = _Written(offset, marker)
@@ -130,7 +130,7 @@ class Transactions:
 
     # For operators
 
-    def listed(self) -> list[ProducerEntry]:
+    def list_producers(self) -> list[ProducerEntry]:
         """All producers that the log remembers."""
         return [
             ProducerEntry(

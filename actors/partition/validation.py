@@ -18,7 +18,7 @@ from logeion.wire.errors import InvalidRecordError, KafkaError, NotEnoughReplica
 from .. import messages as m
 from ..lanes.lane import LaneError, RefusedError, socket_path
 from ..lanes.pool import LanePool
-from ..rules.record_schemas import walk
+from ..rules.record_schemas import validate_batch
 from ..runtime.system import System
 from .schema_ids import SchemaIds
 
@@ -53,17 +53,17 @@ class Validation:
 
     def check(self, batch: memoryview, header: BatchHeader, config: LogConfig) -> Steps[None]:
         """Raises ``InvalidRecordError``, or ``NotEnoughReplicasError`` if the producer should send the batch again."""
-        ids = yield from self._check_ids(batch, header, config)
+        ids = yield from self._check_schema_ids(batch, header, config)
         uses = [use for use in ids.used if use.part in config.checked_payloads]
         if uses:
             request = m.CheckPayloads(topic=self._topic, uses=uses)
-            reply = yield from self._ask(request, m.PayloadsChecked, CHECK_S, [bytes(batch)])
+            reply = yield from self._query_registry(request, m.PayloadsChecked, CHECK_S, [bytes(batch)])
             if reply.refusal:
                 error = InvalidRecordError(reply.refusal)
                 error.records = tuple(reply.records)
                 raise error
 
-    def _check_ids(self, batch: memoryview, header: BatchHeader, config: LogConfig) -> Steps[SchemaIds]:
+    def _check_schema_ids(self, batch: memoryview, header: BatchHeader, config: LogConfig) -> Steps[SchemaIds]:
         """Walks with what is known, then with the verdicts of the node's registry, then with those of the writer.
 
         No request waits within a walk, which may hold the process's one large body.
@@ -74,17 +74,17 @@ class Validation:
         strategies, asked = dict(config.subject_strategies), 0
         while True:
             ids = SchemaIds(strategies, self._verdicts)
-            error: KafkaError | None = yield from walk(batch, header, config, strategies, ids.check)
+            error: KafkaError | None = yield from validate_batch(batch, header, config, strategies, ids.check)
             if error is None:
                 return ids
             if not ids.doubtful or asked == 2:
                 raise error
             request = m.JudgeSchemas(topic=self._topic, uses=list(ids.doubtful), fresh=asked == 1)
-            reply = yield from self._ask(request, m.SchemasJudged, JUDGE_S)
+            reply = yield from self._query_registry(request, m.SchemasJudged, JUDGE_S)
             self._verdicts.update(zip(request.uses, reply.verdicts, strict=True))
             asked += 1
 
-    def _ask(
+    def _query_registry(
         self, request: m.Message, expected: type[Reply], timeout_s: float, payload: Sequence[bytes] = ()
     ) -> Steps[Reply]:
         config, loop = self._system.config, self._system.loop
@@ -98,18 +98,18 @@ class Validation:
         if loop.time() >= until:
             replies: list[m.Message | LaneError] = []
 
-            def begin(resume: Callable[[], None]) -> None:
-                def answered(reply: m.Message | LaneError) -> None:
+            def send_request(resume: Callable[[], None]) -> None:
+                def on_response(reply: m.Message | LaneError) -> None:
                     replies.append(reply)
                     resume()
 
-                self._lanes.use(
+                self._lanes.run_when_connected(
                     m.REGISTRY,
-                    lambda lane: lane.call(request, payload, on_reply=answered, timeout_s=timeout_s),
-                    answered,
+                    lambda lane: lane.call(request, payload, on_reply=on_response, timeout_s=timeout_s),
+                    on_response,
                 )
 
-            yield Wait(begin)
+            yield Wait(send_request)
             (reply,) = replies
             if isinstance(reply, expected):
                 return reply

@@ -46,16 +46,16 @@ class Verification:
         # The producers whose transaction is opened or ended by the leader's next write.
         self._changing: set[int] = set()
 
-    def drained(self) -> None:
+    def on_mailbox_drained(self) -> None:
         """The leader's mailbox is empty."""
         self._changing.clear()
 
-    def take_marker(self, mail: Mail, producer_id: int) -> None:
+    def submit_marker(self, mail: Mail, producer_id: int) -> None:
         """Post a marker. It does not wait for the producer's batches: their verification may wait for the marker."""
         self._write_pending_changes(producer_id)
-        self._post(producer_id, [mail])
+        self._queue_appends(producer_id, [mail])
 
-    def take_batch(self, mail: Mail) -> None:
+    def submit_batch(self, mail: Mail) -> None:
         """Post a transactional batch, now or when its transaction is verified."""
         try:
             header = read_header(cast(Batch, mail.batch).frame.view)
@@ -63,13 +63,13 @@ class Verification:
             self._mailbox.refuse(mail, error)
             return
         self._write_pending_changes(header.producer_id)
-        self._rules.note_batch(header)
+        self._rules.record_batch(header)
         waiting = self._waiting.get((header.producer_id, header.producer_epoch))
         if mail.writer:
             # A group's records must keep their order, so its Gateway has asked the coordinator beforehand.
-            self._post(header.producer_id, [mail])
-        elif waiting is None and header.has_producer and self._rules.would_open(header):
-            self._ask(header, [mail])
+            self._queue_appends(header.producer_id, [mail])
+        elif waiting is None and header.has_producer and self._rules.would_open_transaction(header):
+            self._request_verification(header, [mail])
         elif waiting is None:
             self._mailbox.post(mail)
         elif len(waiting) < WAITING_MAX:
@@ -88,37 +88,39 @@ class Verification:
         if producer_id in self._changing:
             self._mailbox.drain()
 
-    def _post(self, producer_id: int, batches: list[Mail]) -> None:
+    def _queue_appends(self, producer_id: int, batches: list[Mail]) -> None:
         for mail in batches:
             if producer_id not in self._log.producers:
                 self._write_pending_changes(producer_id)
             self._changing.add(producer_id)
             self._mailbox.post(mail)
 
-    def _ask(self, header: BatchHeader, waiting: list[Mail]) -> None:
+    def _request_verification(self, header: BatchHeader, waiting: list[Mail]) -> None:
         self._waiting[header.producer_id, header.producer_epoch] = waiting
         lane, _request = cast(tuple[Lane, int], waiting[-1].ticket)
         known = self._log.producers.get(header.producer_id)
         request = VerifyTransaction(
             producer_id=header.producer_id,
             producer_epoch=header.producer_epoch,
-            epoch_reused=self._rules.ended_since(header, 0),
+            epoch_reused=self._rules.has_ended_since(header, 0),
             marked_by=-1 if known is None else known.coordinator_epoch,
         )
-        lane.call(request, on_reply=partial(self._answered, header, self._log.end_offset), timeout_s=VERIFY_S)
+        lane.call(
+            request, on_reply=partial(self._on_verification_response, header, self._log.end_offset), timeout_s=VERIFY_S
+        )
 
-    def _answered(self, header: BatchHeader, asked_at: int, reply: Message | LaneError) -> None:
+    def _on_verification_response(self, header: BatchHeader, asked_at: int, reply: Message | LaneError) -> None:
         waiting = self._waiting.pop((header.producer_id, header.producer_epoch), None)
         if waiting is None:
             return
         self._write_pending_changes(header.producer_id)
-        if self._rules.ended_since(header, asked_at):
+        if self._rules.has_ended_since(header, asked_at):
             # The answer may be about the transaction that has just ended.
-            self._ask(header, waiting)
+            self._request_verification(header, waiting)
         elif isinstance(reply, Done):
             for mail in waiting:
                 cast(Batch, mail.batch).enlisted_at = asked_at
-            self._post(header.producer_id, waiting)
+            self._queue_appends(header.producer_id, waiting)
         else:
             error: KafkaError = NotEnoughReplicasError(f"the transaction could not be verified: {reply}")
             if isinstance(reply, RefusedError):

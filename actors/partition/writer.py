@@ -12,7 +12,7 @@ from typing import final
 
 from logeion.log.batches.admission import Inspected
 from logeion.log.disk.files import Data
-from logeion.log.disk.store import is_full
+from logeion.log.disk.store import is_disk_full
 from logeion.log.log import AppendInfo, Log
 from logeion.wire import errors
 from logeion.wire.batch import TRANSACTIONAL, BatchHeader, check_produced, read_header
@@ -37,7 +37,7 @@ class Batch:
         self, frame: Frame, header: BatchHeader | errors.KafkaError, enlisted_at: int = -1, from_zero: bool = False
     ) -> None:
         self.frame = frame
-        # What ``checked`` has found.
+        # What ``validate_batch`` has found.
         self.header = header
         self.enlisted_at = enlisted_at
         self.from_zero = from_zero
@@ -61,7 +61,7 @@ class Writer:
         """Drop the references to the ended actor."""
         self._on_full = ignore
 
-    def unsynced(self) -> tuple[int, int]:
+    def pop_unsynced_counts(self) -> tuple[int, int]:
         """How many batches and bytes were written since the last call."""
         found = (self._new_batches, self._new_bytes)
         self._new_batches = self._new_bytes = 0
@@ -84,35 +84,35 @@ class Writer:
             header = read_header(mail.batch.frame.view)
             # A duplicate is not remembered. Its producer may have the acknowledgement by another lane, and would
             # then never send the batch again.
-            if header.producer_id >= 0 and self._log.producers.check(header) is None:
-                self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
+            if header.producer_id >= 0 and self._log.producers.check_epoch_and_sequence(header) is None:
+                self._refusals.record_refusal((None, header.producer_id, header.producer_epoch), header.base_sequence)
 
-    def remember_early(self, mail: Mail) -> None:
+    def remember_early_refusal(self, mail: Mail) -> None:
         """The same for a batch that is refused while earlier ones wait, so that the log cannot judge its sequence."""
         assert isinstance(mail.batch, Batch)
         with contextlib.suppress(errors.CorruptMessageError):
             header = read_header(mail.batch.frame.view)
             if header.producer_id >= 0:
-                self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
+                self._refusals.record_refusal((None, header.producer_id, header.producer_epoch), header.base_sequence)
 
-    def _check_room(self, mail: Mail, header: BatchHeader) -> None:
+    def _check_disk_space(self, mail: Mail, header: BatchHeader) -> None:
         """Producers have no room. Raise ``KafkaStorageError``, except for a duplicate or a coordinator with room."""
         if mail.writer:
-            if self._room.for_coordinators > 0:
+            if self._room.free_bytes_for_coordinators > 0:
                 return
         elif header.producer_id >= 0:
             with contextlib.suppress(errors.KafkaError):
-                if self._log.producers.check(header) is not None:
+                if self._log.producers.check_epoch_and_sequence(header) is not None:
                     return
-            self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
+            self._refusals.record_refusal((None, header.producer_id, header.producer_epoch), header.base_sequence)
         self._on_full()
-        raise errors.KafkaStorageError(self._room.refusal())
+        raise errors.KafkaStorageError(self._room.format_disk_full_error())
 
     def _check_order(self, header: BatchHeader) -> None:
         """Raise ``NotEnoughReplicasError`` for a batch behind one that was refused for lack of replicas or room."""
         producer = (None, header.producer_id, header.producer_epoch)
-        if self._refusals.behind(producer, header.base_sequence):
-            self._refusals.note(producer, header.base_sequence)
+        if self._refusals.must_refuse(producer, header.base_sequence):
+            self._refusals.record_refusal(producer, header.base_sequence)
             raise errors.NotEnoughReplicasError(
                 f"a batch of producer {header.producer_id} before this one was refused when too few replicas were in "
                 "sync, or the disk or a queue was full: send that one first"
@@ -127,7 +127,7 @@ class Writer:
         results: list[Written | errors.KafkaError | None] = []
         batches: list[tuple[Data, BatchHeader]] = []
         view: Data
-        room = self._room.glance().for_producers
+        room = self._room.measure_unless_plenty().free_bytes_for_producers
         for item in mail:
             batch = item.batch
             try:
@@ -137,7 +137,7 @@ class Writer:
                         results.append(header)
                         continue
                     if room <= 0:
-                        self._check_room(item, header)
+                        self._check_disk_space(item, header)
                     room -= len(view)
                     if self._refusals:
                         self._check_order(header)
@@ -156,7 +156,7 @@ class Writer:
                     if original is not None:
                         results.append(Written(original, original))
                         continue
-                    view, header = _control_batch(batch, now_ms)
+                    view, header = _build_control_batch(batch, now_ms)
                     batches.append((view, header))
             except errors.KafkaError as error:
                 results.append(error)
@@ -178,40 +178,42 @@ class Writer:
                     )
                     result = Written(info.first_offset, info.last_offset, info.append_time_ms, differs)
                     if type(batch) is WriteMarker:
-                        self.transactions.note_marker(batch, info.first_offset)
+                        self.transactions.record_marker(batch, info.first_offset)
                 else:
-                    if isinstance(info, errors.StorageError) and (log.failed is not None or not is_full(info)):
+                    if isinstance(info, errors.StorageError) and (
+                        log.fatal_error is not None or not is_disk_full(info)
+                    ):
                         broken = info
                     elif isinstance(info, errors.StorageError):
                         self._remember_refusal(item)
                         self._on_full()
-                    result = as_kafka(info)
+                    result = to_kafka_error(info)
             settled.append(result)
             if isinstance(batch, Batch):
                 batch.frame.release()
         return settled, broken
 
-    def write_copy(self, batches: Data, now_ms: int) -> None:
+    def write_mirrored(self, batches: Data, now_ms: int) -> None:
         """Append batches that have their offsets. Raises ``KafkaStorageError``, and what ``append_fetched`` raises."""
-        if self._room.glance().for_producers <= 0:
+        if self._room.measure_unless_plenty().free_bytes_for_producers <= 0:
             self._on_full()
-            raise errors.KafkaStorageError(self._room.refusal())
+            raise errors.KafkaStorageError(self._room.format_disk_full_error())
         self._new_batches += 1
         self._new_bytes += len(batches)
         try:
             self._log.append_fetched(batches, now_ms=now_ms)
         except errors.StorageError as error:
-            if is_full(error):
+            if is_disk_full(error):
                 self._on_full()
             raise
 
     def _check_transactional(self, header: BatchHeader, batch: Batch) -> None:
-        error = self.transactions.objection(header, batch.enlisted_at, batch.from_zero)
+        error = self.transactions.append_error(header, batch.enlisted_at, batch.from_zero)
         if error is not None:
             raise error
 
 
-def checked(view: Data, limit: int, writer: str) -> BatchHeader | errors.KafkaError:
+def validate_batch(view: Data, limit: int, writer: str) -> BatchHeader | errors.KafkaError:
     """What ``check_produced`` returns or raises. A group writes a transaction's offsets without a sequence."""
     try:
         header = check_produced(view, limit, sequenced=not writer)
@@ -220,7 +222,7 @@ def checked(view: Data, limit: int, writer: str) -> BatchHeader | errors.KafkaEr
     return replace(header, base_sequence=-1) if writer and header.is_transactional else header
 
 
-def _control_batch(marker: WriteMarker, now_ms: int) -> tuple[bytes, BatchHeader]:
+def _build_control_batch(marker: WriteMarker, now_ms: int) -> tuple[bytes, BatchHeader]:
     batch = build_marker(
         marker.producer_id,
         marker.producer_epoch,
@@ -231,7 +233,7 @@ def _control_batch(marker: WriteMarker, now_ms: int) -> tuple[bytes, BatchHeader
     return batch, read_header(batch)
 
 
-def as_kafka(error: errors.LogeionError) -> errors.KafkaError:
+def to_kafka_error(error: errors.LogeionError) -> errors.KafkaError:
     """What a producer is told of an append that failed."""
     if isinstance(error, errors.KafkaError):
         return error

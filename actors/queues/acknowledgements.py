@@ -17,7 +17,7 @@ _TYPES = bytes(range(ACK_RENEW + 1))
 UNSTARTED = -1
 
 
-def check_form(message: Acknowledge, *, may_renew: bool) -> None:
+def check_well_formed(message: Acknowledge, *, may_renew: bool) -> None:
     """Raises ``KafkaError`` for acknowledgements that are wrong in any state of the records."""
     previous = -1
     for first, last, types in message.ranges:
@@ -34,7 +34,7 @@ def check_form(message: Acknowledge, *, may_renew: bool) -> None:
         previous = last
 
 
-def by_type(message: Acknowledge, start: int) -> Iterator[tuple[int, int, int, Reason | None]]:
+def split_ranges_by_type(message: Acknowledge, start: int) -> Iterator[tuple[int, int, int, Reason | None]]:
     """The well-formed acknowledgements as (first, last, type, reason), without those far below ``start``."""
     for first, last, types in message.ranges:
         reason = message.reasons.get(first)

@@ -25,9 +25,9 @@ from ..runtime.specs import GroupSpec
 from ..runtime.system import System
 from ..storage.remote_view import RemoteReadError
 from ..storage.tail import WATCH_S
-from .batches import Batches, joined, mark_sparse
+from .batches import Batches, mark_sparse, merge_adjacent_spans
 from .dead_letters import DeadLetters
-from .ledger import cut
+from .ledger import truncate_progress
 from .machine import QueueMachine
 from .progress_writer import STORE_S, ProgressWriter
 
@@ -63,7 +63,7 @@ class QueueShell(CompanionShell):
 
     def __init__(self, spec: GroupSpec, system: System) -> None:
         super().__init__(spec, system)
-        self.writer: ProgressWriter = ProgressWriter(self, spec.group, self._load)
+        self.writer: ProgressWriter = ProgressWriter(self, spec.group, self._build_machine)
         self._epoch = spec.epoch
         self._configs: dict[str, str] = {}
         self._settings = QueueSettings()
@@ -75,10 +75,10 @@ class QueueShell(CompanionShell):
         self._planned = self._watching = self._renewing = self._ending = False
         # Whether the log's state was read in this turn of the loop.
         self._looked = False
-        self._alarm = StallAlarm(self.loop, self._on_alarm, self._stalled)
+        self._alarm = StallAlarm(self.loop, self._on_alarm, self._on_stall)
         self._used_at = self.loop.time()
         # The machine's clock begins at the time of day, and never jumps.
-        self._clock_ms = self.system.true_ms() - int(self.loop.time() * 1000)
+        self._clock_ms = self.system.unskewed_now_ms() - int(self.loop.time() * 1000)
 
     @property
     def machine(self) -> QueueMachine | None:
@@ -89,9 +89,9 @@ class QueueShell(CompanionShell):
         """Meet the partition's leader, and listen."""
         spec = self.spec
         self._partition = await self.dial_partition()
-        state = await self.ask(self._partition, m.Watch(epoch=self._epoch, offset=-1), m.Advanced)
+        state = await self.request_or_exit(self._partition, m.Watch(epoch=self._epoch, offset=-1), m.Advanced)
         key = spec.topic_id, spec.partition
-        self._batches = Batches(self.system, spec.directory, spec.run_dir, key, state, self._plan)
+        self._batches = Batches(self.system, spec.directory, spec.run_dir, key, state, self._schedule_work)
         self.listen(queue_socket(spec.group, spec.topic_id, spec.partition))
         self._end_if_idle()
 
@@ -106,20 +106,22 @@ class QueueShell(CompanionShell):
 
     # Loading
 
-    async def _load(self, opened: m.ProgressOpened) -> QueueMachine:
+    async def _build_machine(self, opened: m.ProgressOpened) -> QueueMachine:
         progress, inherited_end = opened.progress, 0
         if progress is None:
             progress = m.QueueProgress(await self._first_offset())
         elif opened.written_in >= 0:
             inherited_end = self._batches.state.end
             # After an unclean election, offsets that the group has finished may get new records.
-            ended = await self._ask_leader(m.FindEpochEnd(epoch=self._epoch, asked_epoch=opened.written_in))
+            ended = await self._query_leader(m.FindEpochEnd(epoch=self._epoch, asked_epoch=opened.written_in))
             assert isinstance(ended, m.EpochEndFound)
             if 0 <= ended.end_offset < progress.end:
-                progress = cut(progress, ended.end_offset)
+                progress = truncate_progress(progress, ended.end_offset)
         machine = QueueMachine(progress, self._settings, self._now_ms(), inherited_end)
-        self._dead_letters = DeadLetters(self, self.spec.group, machine, self.writer, self._batches, self._plan)
-        self._plan()
+        self._dead_letters = DeadLetters(
+            self, self.spec.group, machine, self.writer, self._batches, self._schedule_work
+        )
+        self._schedule_work()
         return machine
 
     async def _first_offset(self) -> int:
@@ -133,19 +135,19 @@ class QueueShell(CompanionShell):
         offsets = []
         for moment in reversed(moments):
             question = m.FindOffset(epoch=self._epoch, timestamp=moment, read_committed=self._settings.read_committed)
-            found = await self._ask_leader(question)
+            found = await self._query_leader(question)
             assert isinstance(found, m.OffsetFound)
             offsets.append(found.offset)
         return min(offset for offset in offsets if offset >= 0)
 
-    async def _ask_leader(self, message: m.Message) -> m.AnyMessage:
+    async def _query_leader(self, message: m.Message) -> m.AnyMessage:
         while True:
             try:
                 return await self._partition.request(message, timeout_s=START_S)
             except LaneError as error:
                 code = error.code if isinstance(error, RefusedError) else 0
                 if code not in (errors.OffsetNotAvailableError.code, RemoteReadError.code):
-                    self.lost(f"{type(message).__name__} was not answered: {error}", error)
+                    self.on_leader_lost(f"{type(message).__name__} was not answered: {error}", error)
             await asyncio.sleep(STORE_AGAIN_S if code == RemoteReadError.code else AGAIN_S)
 
     # Requests
@@ -154,13 +156,13 @@ class QueueShell(CompanionShell):
         """Each message of a gateway is a use of this Queue, and may make work due."""
         self._used_at = self.loop.time()
         self.dispatch(lane, request, message)
-        self._plan()
+        self._schedule_work()
 
     @handles(m.Acquire)
     def _on_acquire(self, lane: Lane, request: int, message: m.Acquire) -> None:
         self._configure(message.configs)
         self._wishes.append(_Wish(lane, request, message, self._used_at))
-        self._serve()
+        self._serve_acquire_requests()
 
     @handles(m.Acknowledge)
     def _on_acknowledge(self, lane: Lane, request: int, message: m.Acknowledge) -> None:
@@ -169,29 +171,29 @@ class QueueShell(CompanionShell):
 
     @handles(m.ReleaseLocks)
     def _on_release(self, lane: Lane, request: int, message: m.ReleaseLocks) -> None:
-        self._release(lane, message.member)
+        self._release_locks(lane, message.member)
 
     @handles(m.ReturnUnsent)
     def _on_unsent(self, lane: Lane, request: int, message: m.ReturnUnsent) -> None:
-        self._batches.forget()
+        self._batches.clear_header_cache()
         if self.machine is not None:
             self.machine.return_unsent(message.member, message.ranges)
 
     def _configure(self, configs: dict[str, str]) -> None:
         if configs != self._configs:
-            self._configs, self._settings = configs, QueueSettings.of(configs)
+            self._configs, self._settings = configs, QueueSettings.from_configs(configs)
             self._looked = False
         if self.machine is not None:
             self.machine.settings = self._settings
         if self._storing is None:
-            self._storing = self.spawn(self._store())
+            self._storing = self.spawn(self._run_progress_writer())
 
-    async def _store(self) -> None:
-        self._end(await self.writer.run())
+    async def _run_progress_writer(self) -> None:
+        self._shut_down(await self.writer.run())
 
     def _acknowledge(self, lane: Lane, request: int, message: m.Acknowledge, loaded: bool = True) -> None:
         if not loaded:
-            _refuse(lane, request, self._not_stored())
+            _refuse(lane, request, self._store_timeout_error())
         elif self.machine is None:
             self.writer.when_stored(partial(self._acknowledge, lane, request, message))
         else:
@@ -200,15 +202,15 @@ class QueueShell(CompanionShell):
             except errors.KafkaError as error:
                 _refuse(lane, request, error)
             else:
-                self.writer.when_stored(partial(self._confirm, lane, request))
+                self.writer.when_stored(partial(self._reply_to_acknowledge, lane, request))
 
-    def _confirm(self, lane: Lane, request: int, durable: bool) -> None:
+    def _reply_to_acknowledge(self, lane: Lane, request: int, durable: bool) -> None:
         if durable:
             lane.reply(request, m.ProgressStored())
         else:
-            _refuse(lane, request, self._not_stored())
+            _refuse(lane, request, self._store_timeout_error())
 
-    def _not_stored(self) -> errors.KafkaError:
+    def _store_timeout_error(self) -> errors.KafkaError:
         cause = self.writer.obstacle or "its partition of __share_group_state commits nothing"
         return errors.RequestTimedOutError(f"the group's progress was not stored within {STORE_S:.0f} s: {cause}")
 
@@ -216,52 +218,52 @@ class QueueShell(CompanionShell):
         """Release the locks of this gateway's workers."""
         self._hungry.pop(lane, None)
         if not self._ending:
-            self._release(lane, None)
-            self._plan()
+            self._release_locks(lane, None)
+            self._schedule_work()
 
-    def _release(self, lane: Lane, member: str | None) -> None:
+    def _release_locks(self, lane: Lane, member: str | None) -> None:
         for wish in [wish for wish in self._wishes if wish.lane is lane and member in (None, wish.message.member)]:
             self._wishes.remove(wish)
             lane.reply(wish.request, m.Acquired(more=True))
         if self.machine is not None:
             self.machine.release_locks(lane, member, self._now_ms())
-            self._pass_markers()
+            self._skip_markers()
 
-    def _pass_markers(self) -> None:
+    def _skip_markers(self) -> None:
         """A worker has left, so no fetch may reach the marker behind its last job."""
         self._looked = False
-        machine, batches = self._refreshed(), self._batches
+        machine, batches = self._refresh_machine(), self._batches
         # This is not worth a download from the tiered store.
-        if machine is not None and machine.start >= batches.state.local_start:
-            batches.begin(machine.end)
-            machine.pass_markers(batches.at)
+        if machine is not None and machine.start_offset >= batches.state.local_start:
+            batches.begin_acquisition(machine.end)
+            machine.skip_markers(batches.batch_at)
 
     # Acquiring
 
-    def _serve(self) -> None:
+    def _serve_acquire_requests(self) -> None:
         """Answer the wishes in their order, until one has to wait for a write or for the disk."""
         while self._wishes:
             wish = self._wishes[0]
-            machine = self._refreshed()
+            machine = self._refresh_machine()
             # Even an empty answer waits for the first write. Else a crash could move a new group's start past records.
             lease_end = self.writer.lease_end
             if machine is None or (wish.came > lease_end and (lease_end == -math.inf or self._has_records(machine))):
                 if not self._renewing:
                     self._renewing = True
-                    self.writer.when_stored(self._renewed, new_write=True)
+                    self.writer.when_stored(self._on_lease_renewal, new_write=True)
                 return
-            if not self._answer(wish, machine):
+            if not self._try_acquire(wish, machine):
                 return
             self._wishes.popleft()
 
-    def _renewed(self, durable: bool) -> None:
+    def _on_lease_renewal(self, durable: bool) -> None:
         self._renewing = False
         while not durable and self._wishes:
             wish = self._wishes.popleft()
-            _refuse(wish.lane, wish.request, self._not_stored())
-        self._plan()
+            _refuse(wish.lane, wish.request, self._store_timeout_error())
+        self._schedule_work()
 
-    def _refreshed(self) -> QueueMachine | None:
+    def _refresh_machine(self) -> QueueMachine | None:
         """The machine, after a look at the log's start and end."""
         machine = self.writer.machine
         if machine is not None and not self._looked:
@@ -269,7 +271,7 @@ class QueueShell(CompanionShell):
             self._batches.refresh(read_committed=machine.settings.read_committed)
             if deleted := machine.trim(self._batches.state.log_start):
                 spec = self.spec
-                self.tell_node(
+                self.send_to_node(
                     m.JobsDeleted(group=spec.group, topic=spec.topic, partition=spec.partition, offsets=deleted)
                 )
         return machine
@@ -278,18 +280,20 @@ class QueueShell(CompanionShell):
         # A wish does not wait for the store: its fetch goes on to the member's other partitions.
         return not self._batches.downloading and machine.has_records(self._batches.readable_end)
 
-    def _answer(self, wish: _Wish, machine: QueueMachine) -> bool:
+    def _try_acquire(self, wish: _Wish, machine: QueueMachine) -> bool:
         """Returns False if the wish has to wait for the disk."""
         batches = self._batches
-        batches.begin(machine.end)
-        ranges, spans = machine.acquire(wish.message, wish.lane, batches.at, self._now_ms())
+        batches.begin_acquisition(machine.end)
+        ranges, spans = machine.acquire(wish.message, wish.lane, batches.batch_at, self._now_ms())
         if not ranges and batches.damage is not None:
             error, offset = batches.damage
             if not isinstance(error, RemoteReadError):
-                self.tell_node(m.ReadFailed(topic_id=self.spec.topic_id, partition=self.spec.partition, offset=offset))
+                self.send_to_node(
+                    m.ReadFailed(topic_id=self.spec.topic_id, partition=self.spec.partition, offset=offset)
+                )
             _refuse(wish.lane, wish.request, errors.KafkaStorageError(str(error)))
             # Retention may just have deleted the segment.
-            self._partition.call(m.Watch(epoch=self._epoch, offset=-1), on_reply=self._on_state, timeout_s=WATCH_S)
+            self._partition.call(m.Watch(epoch=self._epoch, offset=-1), on_reply=self._on_log_state, timeout_s=WATCH_S)
             return True
         if not ranges and batches.loading:
             return False
@@ -298,24 +302,24 @@ class QueueShell(CompanionShell):
         more = self._has_records(machine)
         if not more:
             self._hungry[wish.lane] = None
-        spans = joined(mark_sparse(spans, ranges), wish.message.max_bytes)
+        spans = merge_adjacent_spans(mark_sparse(spans, ranges), wish.message.max_bytes)
         wish.lane.reply(wish.request, m.Acquired(ranges=ranges, spans=spans, more=more))
         return True
 
     # The end of a turn of the loop
 
-    def _plan(self) -> None:
+    def _schedule_work(self) -> None:
         if not self._planned:
             self._planned = True
-            self.loop.call_soon(self._settle)
+            self.loop.call_soon(self._run_due_work)
 
-    def _settle(self) -> None:
+    def _run_due_work(self) -> None:
         """Do what the events of this turn have made due. The changes that are not sent yet are one write."""
         self._planned = self._looked = False
         if self._ending:
             return
-        self._serve()
-        machine = self._refreshed() if self._hungry else self.machine
+        self._serve_acquire_requests()
+        machine = self._refresh_machine() if self._hungry else self.machine
         self._looked = False
         self.writer.flush()
         if machine is None:
@@ -327,7 +331,7 @@ class QueueShell(CompanionShell):
         elif self._hungry and not self._watching:
             self._watching = True
             watch = m.Watch(epoch=self._epoch, offset=self._batches.state.high_watermark)
-            self._partition.call(watch, on_reply=self._on_watched, timeout_s=WATCH_S)
+            self._partition.call(watch, on_reply=self._on_watch_response, timeout_s=WATCH_S)
         self._report_limit(machine)
         if machine.due_ms < math.inf:
             self._alarm.set((math.ceil(machine.due_ms / STEP_MS) * STEP_MS + 1 - self._clock_ms) / 1000)
@@ -341,23 +345,23 @@ class QueueShell(CompanionShell):
         else:
             self.limit_reports.end_wait(None)
 
-    def _on_watched(self, reply: m.AnyMessage | LaneError) -> None:
+    def _on_watch_response(self, reply: m.AnyMessage | LaneError) -> None:
         self._watching = False
-        self._on_state(reply)
+        self._on_log_state(reply)
 
-    def _on_state(self, reply: m.AnyMessage | LaneError) -> None:
+    def _on_log_state(self, reply: m.AnyMessage | LaneError) -> None:
         if isinstance(reply, m.Advanced):
-            self._batches.learn(reply)
+            self._batches.update_log_state(reply)
         elif not isinstance(reply, LaneTimeout):
-            self.lost(f"the leader does not tell its state: {reply}", reply)
-        self._plan()
+            self.on_leader_lost(f"the leader does not tell its state: {reply}", reply)
+        self._schedule_work()
 
     def _on_alarm(self) -> None:
         assert self.machine is not None
-        self.machine.elapsed(self._now_ms())
-        self._plan()
+        self.machine.on_timer(self._now_ms())
+        self._schedule_work()
 
-    def _stalled(self, seconds: float) -> None:
+    def _on_stall(self, seconds: float) -> None:
         assert self.machine is not None
         self.machine.extend_locks(int(seconds * 1000))
 
@@ -365,20 +369,22 @@ class QueueShell(CompanionShell):
 
     def _end_if_idle(self) -> None:
         idle_s, machine = self.config.groups.idle_exit_ms / 1000, self.machine
-        has_work = machine is not None and bool(machine.locked.all or machine.archiving.all or not self.writer.settled)
+        has_work = machine is not None and bool(
+            machine.locked.all or machine.archiving.all or not self.writer.is_fully_stored
+        )
         if has_work or self._hungry or self._wishes or self.loop.time() < self._used_at + idle_s:
-            self.after(max(idle_s / 2, AGAIN_S), self._end_if_idle)
+            self.call_later(max(idle_s / 2, AGAIN_S), self._end_if_idle)
         else:
-            self._end("it is idle")
+            self._shut_down("it is idle")
 
-    def _end(self, reason: str) -> None:
+    def _shut_down(self, reason: str) -> None:
         """End for good: only a gateway's wish starts the next Queue."""
         log.info("%s ends: %s", self.spec.actor, reason)
         self._ending = True
-        self.report("stopping", IDLE)
+        self.report_state("stopping", IDLE)
         if self.listener is not None:
             self.listener.close()
-        self.after(GOODBYE_S, self.system.exit, EXIT_IDLE)
+        self.call_later(GOODBYE_S, self.system.exit, EXIT_IDLE)
 
 
 def _refuse(lane: Lane, request: int, error: errors.KafkaError) -> None:

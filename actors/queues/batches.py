@@ -14,7 +14,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from logeion.log.disk.store import failed
+from logeion.log.disk.store import wrap_os_error
 from logeion.log.disk.walk import Walk
 from logeion.log.formats.txn_index import Ended
 from logeion.log.reading.view import SWEEP_S, ByteRange, Descriptor, Descriptors, LogView
@@ -62,7 +62,7 @@ class Batches(Component):
         self.damage: tuple[Exception, int] | None = None
         self._system = system
         self._on_loaded = on_loaded
-        self._view = LogView(directory, descriptors=Descriptors(system.files, limit=8, later=self.after))
+        self._view = LogView(directory, descriptors=Descriptors(system.files, limit=8, later=self.call_later))
         self._cold = ColdReads(system)
         self._remote_reads = RemoteReads(system, run_dir)
         self._remote = RemoteView(self._remote_reads, key, state.epoch, self._on_downloaded)
@@ -72,7 +72,7 @@ class Batches(Component):
         # Each page keeps its file open. Otherwise a compacted file could get the same inode, and so its identity.
         self._pages: deque[tuple[list[Batch], Descriptor | None]] = deque()
         # An open file keeps its space, so pages do not stay for long.
-        self._expiry = Alarm(system.loop, self.forget)
+        self._expiry = Alarm(system.loop, self.clear_header_cache)
         self._committed = False
         self._reads = 0
         self._delivered_end = 0
@@ -84,7 +84,7 @@ class Batches(Component):
         """The offset at which reading ends."""
         return self.state.last_stable if self._committed else self.state.high_watermark
 
-    def learn(self, state: Advanced) -> None:
+    def update_log_state(self, state: Advanced) -> None:
         """Take a state of the log, unless a newer one is known."""
         known = self.state
         newer = state.high_watermark >= known.high_watermark and state.log_start >= known.log_start
@@ -100,16 +100,16 @@ class Batches(Component):
         """Learn all that is committed by now. If the leader's state file cannot tell, a watch will."""
         if read_committed != self._committed:
             self._committed = read_committed
-            self.forget()
+            self.clear_header_cache()
         with contextlib.suppress(OSError):
             if not self._state_file.unchanged() and (state := self._state_file.read()) is not None:
-                self.learn(state)
+                self.update_log_state(state)
 
-    def forget(self) -> None:
+    def clear_header_cache(self) -> None:
         """Drop the headers: compaction may have moved their batches."""
-        self._keep_pages(0)
+        self._trim_page_cache(0)
 
-    def _keep_pages(self, count: int) -> None:
+    def _trim_page_cache(self, count: int) -> None:
         while len(self._pages) > count:
             if (file := self._pages.pop()[1]) is not None:
                 file.release()
@@ -118,23 +118,23 @@ class Batches(Component):
         if file is not None:
             file.retain()
         self._pages.appendleft((page, file))
-        self._keep_pages(PAGES_MAX)
+        self._trim_page_cache(PAGES_MAX)
         self._expiry.set(self.loop.time() + SWEEP_S)
         return page[0]
 
     def close(self) -> None:
         """Close the log's files."""
-        self.forget()
+        self.clear_header_cache()
         self._cold.close()
         self._remote_reads.close()
         self._state_file.close()
         self._view.close()
 
-    def begin(self, delivered_end: int) -> None:
+    def begin_acquisition(self, delivered_end: int) -> None:
         """An acquisition begins. The records below this offset were delivered before."""
         self._reads, self._delivered_end, self.damage = READS_MAX, delivered_end, None
 
-    def at(self, offset: int) -> Batch | None:
+    def batch_at(self, offset: int) -> Batch | None:
         """See ``BatchAt``."""
         if self.downloading:
             return None
@@ -146,20 +146,20 @@ class Batches(Component):
         self._reads -= 1
         try:
             size = PAGE_BYTES if offset >= self._delivered_end else RETRY_PAGE_BYTES
-            return (self._remote_page if offset < self.state.local_start else self._local_page)(offset, size)
+            return (self._load_remote_page if offset < self.state.local_start else self._load_local_page)(offset, size)
         except (StorageError, OffsetOutOfRangeError, RemoteReadError) as error:
             self.damage = error, offset
             return None
 
-    def _remote_page(self, offset: int, size: int) -> Batch | None:
+    def _load_remote_page(self, offset: int, size: int) -> Batch | None:
         found = None
         try:
-            found = self._remote.slice(offset, self.readable_end, size, self._committed)
+            found = self._remote.read_slice(offset, self.readable_end, size, self._committed)
         finally:
-            self.downloading = found is None and self._remote.waits
-        return None if found is None else self._page_of(found.piece, offset, found)
+            self.downloading = found is None and self._remote.has_pending_requests
+        return None if found is None else self._load_page(found.piece, offset, found)
 
-    def _local_page(self, offset: int, size: int) -> Batch | None:
+    def _load_local_page(self, offset: int, size: int) -> Batch | None:
         state = self.state
         held = self._committed and state.unstable_from >= 0
         segment, position = (state.stable_segment, state.stable_position) if held else (state.segment, state.position)
@@ -167,37 +167,37 @@ class Batches(Component):
         if piece is None:
             self._view.check_gap(offset, self.readable_end)
             return self._add_page([Batch(offset, self.readable_end - 1)], None)
-        return self._page_of(piece, offset, None)
+        return self._load_page(piece, offset, None)
 
-    def _page_of(self, piece: ByteRange, offset: int, remote: RemoteSlice | None) -> Batch | None:
-        def loaded() -> None:
+    def _load_page(self, piece: ByteRange, offset: int, remote: RemoteSlice | None) -> Batch | None:
+        def on_page_loaded() -> None:
             piece.release()
             self.loading, self._loaded = False, offset
             self._on_loaded()
 
-        if offset != self._loaded and not self._cold.warm([piece], loaded):
+        if offset != self._loaded and not self._cold.ensure_cached([piece], on_page_loaded):
             self.loading = True
             return None
         self._loaded = -1
         try:
-            aborted = remote.aborted if remote else self._aborted(piece)
-            page = [] if aborted is None else self._headers(piece, offset, aborted, remote.name if remote else "")
+            aborted = remote.aborted if remote else self._aborted_transactions(piece)
+            page = [] if aborted is None else self._read_headers(piece, offset, aborted, remote.name if remote else "")
             return self._add_page(page, piece.file) if page else None
         except OSError as error:
-            raise failed(error, "read a segment of", self._view.directory) from error
+            raise wrap_os_error(error, "read a segment of", self._view.directory) from error
         finally:
             piece.release()
 
-    def _aborted(self, piece: ByteRange) -> list[Ended] | None:
+    def _aborted_transactions(self, piece: ByteRange) -> list[Ended] | None:
         """The aborted transactions that must be left out; None if the piece is outdated."""
         state = self.state
         if not self._committed or state.last_abort < piece.first_offset:
             return []
-        return self._view.aborted(
+        return self._view.aborted_transactions(
             piece, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment
         )
 
-    def _headers(self, piece: ByteRange, offset: int, aborts: list[Ended], chunk: str) -> list[Batch]:
+    def _read_headers(self, piece: ByteRange, offset: int, aborts: list[Ended], chunk: str) -> list[Batch]:
         aborted: dict[int, list[Ended]] = defaultdict(list)
         for transaction in aborts:
             aborted[transaction.producer_id].append(transaction)
@@ -239,11 +239,11 @@ class Batches(Component):
         if piece is None:
             return b""
         try:
-            if not self._cold.warm([piece], (warm := asyncio.Event()).set):
+            if not self._cold.ensure_cached([piece], (warm := asyncio.Event()).set):
                 await warm.wait()
             return piece.read()
         except OSError as error:
-            raise failed(error, "read a segment of", self._view.directory) from error
+            raise wrap_os_error(error, "read a segment of", self._view.directory) from error
         finally:
             piece.release()
 
@@ -251,7 +251,7 @@ class Batches(Component):
         while (state := self.state).log_start <= offset:
             if offset >= state.local_start:
                 return self._view.slice(offset, 1, end_segment=state.segment, end_position=state.position)
-            if found := self._remote.slice(offset, sys.maxsize, 1, False):
+            if found := self._remote.read_slice(offset, sys.maxsize, 1, False):
                 return found.piece
             self._downloaded.clear()
             await self._downloaded.wait()
@@ -273,7 +273,7 @@ def _is_sparse(span: FileSpan, ranges: list[tuple[int, int, int]]) -> bool:
     return span.size > UNCUT_BATCH_MAX and 2 * acquired <= span.offsets
 
 
-def joined(spans: list[FileSpan], max_bytes: int) -> list[FileSpan]:
+def merge_adjacent_spans(spans: list[FileSpan], max_bytes: int) -> list[FileSpan]:
     """These spans, with neighbours in one file joined. Batches between them are sent too, while there is room.
 
     Sparse spans stay apart.
@@ -288,13 +288,13 @@ def joined(spans: list[FileSpan], max_bytes: int) -> list[FileSpan]:
             spare -= between
         else:
             if head is not None:
-                result.append(_up_to(head, end))
+                result.append(_extend_span(head, end))
             if span.sparse:
                 result.append(span)
             head = None if span.sparse else span
         end = span.position + span.size
-    return result if head is None else [*result, _up_to(head, end)]
+    return result if head is None else [*result, _extend_span(head, end)]
 
 
-def _up_to(span: FileSpan, end: int) -> FileSpan:
+def _extend_span(span: FileSpan, end: int) -> FileSpan:
     return FileSpan(span.segment, span.identity, span.position, end - span.position, span.first_offset, span.chunk)

@@ -23,7 +23,7 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from ..lanes.calls import setter
+from ..lanes.calls import future_result_setter
 from ..lanes.lane import LaneError
 from ..rules.queue_settings import DEAD_LETTER_PREFIX, TAKES_DEAD_LETTERS
 from ..runtime.companion import CompanionShell
@@ -73,30 +73,30 @@ class DeadLetters:
             wanted = dict(islice(offsets, LETTERS_MAX))
             try:
                 # Without this, a record could have a dead letter and still be accepted after a change of leader.
-                if not await self._stored():
+                if not await self._wait_until_stored():
                     continue
-                written = await self._write(wanted)
+                written = await self._write_letters(wanted)
             except (LaneError, KafkaError, StorageError) as error:
-                self._hang_up()
-                await retries.pause(error)
+                self._disconnect()
+                await retries.back_off(error)
                 continue
             retries.failures = 0
             for offset in islice(wanted, written):
-                machine.archived(offset, offset)
+                machine.on_archived(offset, offset)
             self._on_archived()
 
-    async def _stored(self) -> bool:
+    async def _wait_until_stored(self) -> bool:
         stored: asyncio.Future[bool] = self._shell.loop.create_future()
-        self._writer.when_stored(setter(stored))
+        self._writer.when_stored(future_result_setter(stored))
         self._writer.flush()
         return await stored
 
-    def _hang_up(self) -> None:
+    def _disconnect(self) -> None:
         if self._target is not None:
             self._target.lane.close()
             self._target = None
 
-    async def _write(self, wanted: dict[int, Run]) -> int:
+    async def _write_letters(self, wanted: dict[int, Run]) -> int:
         """Append the letters of the first of these offsets. Returns how many offsets are done."""
         settings, spec = self._machine.settings, self._shell.spec
         name = settings.dead_letter_topic
@@ -112,21 +112,21 @@ class DeadLetters:
             raise InvalidTopicError(f"{name} must not check schemas: it would refuse what no worker can read")
         max_bytes = min(config.max_message_bytes, config.segment_bytes, BYTES_MAX)
         batch = Letters(self._group, spec.topic, spec.partition, max_bytes)
-        done = await self._fill(batch, wanted, config, copies=settings.copies_records)
+        done = await self._fill_batch(batch, wanted, config, copies=settings.copies_records)
         if batch.count:
-            target = await self._reach(question, found)
+            target = await self._connect_to_leader(question, found)
             append = m.Append(epoch=found.epoch, acks=-1, timeout_ms=APPEND_MS)
-            await target.request(append, (batch.batch(self._shell.system.now_ms()),))
+            await target.request(append, (batch.build_batch(self._shell.system.now_ms()),))
         return done
 
-    async def _reach(self, question: m.FindLeader, found: m.LeaderFound) -> LeaderLane:
+    async def _connect_to_leader(self, question: m.FindLeader, found: m.LeaderFound) -> LeaderLane:
         target = self._target
         if target is None or target.lane.closed or route_of(target.found) != route_of(found):
-            self._hang_up()
+            self._disconnect()
             target = self._target = await LeaderLane.dial(self._shell, question, found, m.leader_socket)
         return target
 
-    async def _fill(self, batch: Letters, wanted: dict[int, Run], config: LogConfig, *, copies: bool) -> int:
+    async def _fill_batch(self, batch: Letters, wanted: dict[int, Run], config: LogConfig, *, copies: bool) -> int:
         header: BatchHeader | None = None
         records: dict[int, bytes] | None = {}
         self._batches.refresh(read_committed=self._machine.settings.read_committed)
@@ -138,7 +138,7 @@ class DeadLetters:
                 data = await self._batches.read(offset)
                 header, records = read_header(data) if data else None, {}
                 if header is not None and copies and not header.is_control:
-                    records = await self._records(data, header, wanted, config)
+                    records = await self._extract_records(data, header, wanted, config)
             if reads or not done % STEP_LETTERS:
                 await asyncio.sleep(0)
             if header is not None and header.is_control and offset == header.base_offset:
@@ -149,7 +149,7 @@ class DeadLetters:
                 return done
         return len(wanted)
 
-    async def _records(
+    async def _extract_records(
         self, data: bytes, header: BatchHeader, wanted: dict[int, Run], config: LogConfig
     ) -> dict[int, bytes] | None:
         """The wanted records of a batch; None if its producer has sent records that cannot be decoded."""
@@ -160,6 +160,6 @@ class DeadLetters:
             raise StorageError(f"the batch at offset {header.base_offset} is damaged: {error}", "") from error
         try:
             find = partial(letters.find_records, header, wanted)
-            return await self._line.run(bodies.with_body(data, header, config, find))
+            return await self._line.run(bodies.with_decompressed_body(data, header, config, find))
         except bodies.UNREADABLE:
             return None

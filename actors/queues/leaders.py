@@ -7,9 +7,9 @@ from collections.abc import Callable, Sequence
 
 from logeion.wire.buffers import Buffer
 
-from ..backoff import pause_s
+from ..backoff import backoff_delay_s
 from ..lanes.alarm import Alarm
-from ..lanes.calls import setter
+from ..lanes.calls import future_result_setter
 from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, OnReply
 from ..messages import AnyMessage, FindLeader, LeaderFound, Message, Ping
 from ..runtime.cluster.leader_lanes import Route, dial_leader
@@ -45,7 +45,7 @@ class LeaderLane:
         self.lane: Lane = lane
         self._shell = shell
         self._question = question
-        self._alarm = Alarm(shell.loop, self._check)
+        self._alarm = Alarm(shell.loop, self._check_leader_epoch)
 
     @classmethod
     async def dial(
@@ -73,20 +73,20 @@ class LeaderLane:
     async def request(self, message: Message, payload: Sequence[Buffer] = ()) -> AnyMessage:
         """See ``Lane.request``."""
         answered: asyncio.Future[AnyMessage | LaneError] = self._shell.loop.create_future()
-        self.call(message, setter(answered), payload)
+        self.call(message, future_result_setter(answered), payload)
         if isinstance(reply := await answered, LaneError):
             raise reply
         return reply
 
-    def _check(self) -> None:
-        def on_found(found: AnyMessage | LaneError) -> None:
+    def _check_leader_epoch(self) -> None:
+        def on_leader_found(found: AnyMessage | LaneError) -> None:
             if isinstance(found, LeaderFound) and found.epoch > self.found.epoch:
                 self.lane.close("the partition has a new leader epoch")
 
-        if self.lane.unanswered:
+        if self.lane.pending_request_count:
             self._alarm.set(self._shell.loop.time() + CHECK_S)
             if self._shell.node_lane is not None:
-                self._shell.node_lane.call(self._question, on_reply=on_found, timeout_s=NODE_S)
+                self._shell.node_lane.call(self._question, on_reply=on_leader_found, timeout_s=NODE_S)
 
 
 class Retries:
@@ -100,9 +100,9 @@ class Retries:
         self.failures: int = 0
         self._warn = warn
 
-    async def pause(self, cause: object) -> None:
+    async def back_off(self, cause: object) -> None:
         """An attempt has failed."""
         self.failures += 1
         if self.failures % self.WARN_EVERY == self.WARN_FIRST:
             self._warn(cause)
-        await asyncio.sleep(pause_s(self.failures, self.PAUSE_S, self.PAUSE_MAX_S, self.GROWTH))
+        await asyncio.sleep(backoff_delay_s(self.failures, self.PAUSE_S, self.PAUSE_MAX_S, self.GROWTH))

@@ -22,7 +22,7 @@ KEYS_MAX = 50_000
 RESET_RECORDS_MAX = 200_000
 
 
-def cut(progress: m.QueueProgress, end: int) -> m.QueueProgress:
+def truncate_progress(progress: m.QueueProgress, end: int) -> m.QueueProgress:
     """The progress without the offsets from ``end`` on."""
     ranges = [replace(stored, last=min(stored.last, end - 1)) for stored in progress.ranges if stored.first < end]
     return replace(progress, end=end, ranges=ranges)
@@ -53,21 +53,23 @@ class Account:
             self.open.add(Run(self.end, changes.end - 1))
         self.end, self.dead, self.deleted = changes.end, changes.dead, changes.deleted
         for stored in changes.ranges:
-            self.open.take(stored.first, stored.last)
+            self.open.pop_range(stored.first, stored.last)
             if stored.state != m.FINISHED:
-                self.open.add(Run.of(stored))
+                self.open.add(Run.from_stored(stored))
 
     @property
     def progress(self) -> m.QueueProgress | None:
         """The whole progress, if the group has begun."""
-        ranges = [run.stored() for run in self.open.all]
+        ranges = [run.to_stored() for run in self.open.all]
         return m.QueueProgress(self.end, ranges, self.dead, self.deleted) if self.end >= 0 else None
 
     def snapshot(self) -> Snapshot:
         """The record that replaces all earlier ones."""
         return replace(self.head, progress=self.progress)
 
-    def described(self, key: QueueKey, log: tuple[int, int] | None, locks: int | None, now_ms: int) -> m.QueueEntry:
+    def describe_queue(
+        self, key: QueueKey, log: tuple[int, int] | None, locks: int | None, now_ms: int
+    ) -> m.QueueEntry:
         """The counts of a group that has begun. ``log`` has the first and the next offset of the readable records.
 
         ``locks`` is the number of locked records, or None if the Queue has not told that number.
@@ -75,14 +77,14 @@ class Account:
         locked = locks or 0
         log_start, log_end = log or (0, 0)
         archiving = sum(run.size for run in self.open.all if run.state == m.ARCHIVING)
-        runs = list(self.open.within(log_start, self.end))
+        runs = list(self.open.iter_range(log_start, self.end))
         available = [run for run in runs if run.state == m.AVAILABLE]
         delayed = sum(run.size for run in available if run.due_ms > now_ms)
         end = max(self.end, log_start)
         waiting = max(0, sum(run.size for run in available) + max(0, log_end - end) - delayed - locked)
         # Without workers no Queue runs, so none has counted these yet. A locked record may still be finished.
         passed = (
-            end - self.end + sum(run.size for run in self.open.within(0, log_start - 1) if run.state == m.AVAILABLE)
+            end - self.end + sum(run.size for run in self.open.iter_range(0, log_start - 1) if run.state == m.AVAILABLE)
         )
         return m.QueueEntry(
             group=key.group,
@@ -132,17 +134,17 @@ class Ledger:
         elif key in self.accounts:
             self.accounts[key].update(value.changes)
 
-    def _note(self, step: Step, key: QueueKey, value: Value) -> None:
+    def _emit_record(self, step: Step, key: QueueKey, value: Value) -> None:
         self._offset += 1
         step.records.append((key, value))
 
-    def _write(self, step: Step, key: QueueKey, value: Value) -> None:
+    def _apply_and_emit(self, step: Step, key: QueueKey, value: Value) -> None:
         self.apply(key, value)
-        self._note(step, key, value)
+        self._emit_record(step, key, value)
 
     # Queues
 
-    def open(self, lane: Hashable, queue: m.Hello, message: m.OpenProgress) -> Step:
+    def open_writer(self, lane: Hashable, queue: m.Hello, message: m.OpenProgress) -> Step:
         """Make this lane the writer. Raises ``KafkaError``."""
         assert queue.topic_id is not None and queue.partition is not None and queue.epoch is not None
         step, key = Step(), QueueKey(message.group, queue.topic_id, queue.partition)
@@ -150,15 +152,15 @@ class Ledger:
         if message.state_epoch >= 0 and (account is None or account.head.state_epoch != message.state_epoch):
             raise errors.FencedStateEpochError("the group's progress was reset or deleted")
         if account is None:
-            self._check_room([key])
-            self._write(step, key, Snapshot(self._offset, queue.epoch))
+            self._check_key_limit([key])
+            self._apply_and_emit(step, key, Snapshot(self._offset, queue.epoch))
             account = self.accounts[key]
         elif (queue.epoch, queue.incarnation) < (account.head.leader_epoch, account.incarnation):
             raise errors.FencedLeaderEpochError(f"a newer queue runs, in leader epoch {account.head.leader_epoch}")
         elif queue.epoch > account.head.leader_epoch:
             account.head = replace(account.head, leader_epoch=queue.epoch)
-            self._note(step, key, account.snapshot())
-        self._dismiss(step, account)
+            self._emit_record(step, key, account.snapshot())
+        self._evict_writer(step, account)
         account.writer, account.incarnation, self._keys[lane] = lane, queue.incarnation, key
         self._topics[key.topic_id] = max(self._topics[key.topic_id], message.applied)
         head = account.head
@@ -170,31 +172,31 @@ class Ledger:
         )
         return step
 
-    def store(self, lane: Hashable, node: int, message: m.StoreProgress) -> Step:
+    def store_progress(self, lane: Hashable, node: int, message: m.StoreProgress) -> Step:
         """Take a write of a Queue on this node. Raises ``KafkaError``."""
         step, key = Step(m.ProgressStored()), self._keys.get(lane)
         if key is None:
             raise errors.FencedLeaderEpochError("this lane may not write the group's progress any more")
         if message.whole:
             head = self.accounts[key].head
-            self._write(
+            self._apply_and_emit(
                 step, key, replace(head, written_in=head.leader_epoch, written_on=node, progress=message.progress)
             )
         else:
-            self._write(step, key, Update(message.progress))
+            self._apply_and_emit(step, key, Update(message.progress))
         return step
 
-    def lane_closed(self, lane: Hashable) -> None:
+    def on_lane_closed(self, lane: Hashable) -> None:
         """A lane has closed, which may have been a writer."""
         if (key := self._keys.pop(lane, None)) is not None:
             self.accounts[key].writer = None
 
-    def _dismiss(self, step: Step, account: Account) -> None:
+    def _evict_writer(self, step: Step, account: Account) -> None:
         if account.writer is not None:
             step.dismissed.append(account.writer)
-            self.lane_closed(account.writer)
+            self.on_lane_closed(account.writer)
 
-    def _check_room(self, keys: Iterable[QueueKey]) -> None:
+    def _check_key_limit(self, keys: Iterable[QueueKey]) -> None:
         if len(self.accounts) + sum(key not in self.accounts for key in keys) > KEYS_MAX:
             raise errors.GroupMaxSizeReachedError(
                 f"the progress of {len(self.accounts)} partitions of queues is stored, and {KEYS_MAX} is the limit: "
@@ -203,22 +205,22 @@ class Ledger:
 
     # Operators and topics
 
-    def reset(self, message: m.ResetQueues) -> Step:
+    def reset_progress(self, message: m.ResetQueues) -> Step:
         """Replace the progress, in a new state epoch. Raises ``KafkaError``, and then changes nothing."""
         wanted = {QueueKey(message.group, topic_id, number): new for topic_id, number, new in message.partitions}
         for progress in wanted.values():
             _check_progress(progress)
-        self._check_room(wanted)
+        self._check_key_limit(wanted)
         step = Step(leased=self._were_leased(wanted))
         for key, progress in wanted.items():
             account = self.accounts.get(key) or Account()
-            self._dismiss(step, account)
+            self._evict_writer(step, account)
             head = account.head
-            self._write(step, key, Snapshot(self._offset, head.leader_epoch, -1, head.written_on, progress))
+            self._apply_and_emit(step, key, Snapshot(self._offset, head.leader_epoch, -1, head.written_on, progress))
             self._topics[key.topic_id] = max(self._topics[key.topic_id], message.applied)
         return step
 
-    def delete(self, message: m.DeleteQueues) -> Step:
+    def delete_progress(self, message: m.DeleteQueues) -> Step:
         """Forget a group's progress."""
         topic_ids = self._topics if message.topic_ids is None else set(message.topic_ids)
         return self._delete([key for key in self.accounts if key.group == message.group and key.topic_id in topic_ids])
@@ -226,7 +228,7 @@ class Ledger:
     def _were_leased(self, keys: Iterable[QueueKey]) -> bool:
         return any(self.accounts[key].head.written_on >= 0 for key in keys if key in self.accounts)
 
-    def forget_deleted(self, existing: Container[str], applied: int) -> Step:
+    def forget_deleted_topics(self, existing: Container[str], applied: int) -> Step:
         """Forget the progress in deleted topics. The metadata log is read up to ``applied``, and has these topics."""
         gone = {topic_id for topic_id, needed in self._topics.items() if topic_id not in existing and needed <= applied}
         for topic_id in gone:
@@ -236,16 +238,16 @@ class Ledger:
     def _delete(self, keys: list[QueueKey]) -> Step:
         step = Step(leased=self._were_leased(keys))
         for key in keys:
-            self._dismiss(step, self.accounts[key])
-            self._write(step, key, None)
+            self._evict_writer(step, self.accounts[key])
+            self._apply_and_emit(step, key, None)
         return step
 
-    def write_again(self, keys: list[QueueKey]) -> Step:
+    def rewrite_snapshots(self, keys: list[QueueKey]) -> Step:
         """Write a snapshot of each key that still exists. Its earlier records are not needed afterwards."""
         step = Step()
         for key in keys:
             if key in self.accounts:
-                self._note(step, key, self.accounts[key].snapshot())
+                self._emit_record(step, key, self.accounts[key].snapshot())
         return step
 
 

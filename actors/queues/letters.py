@@ -9,7 +9,7 @@ from collections.abc import Container
 
 from logeion.log.steps import Steps
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, new_batch
-from logeion.wire.spans import begin_record, pages
+from logeion.wire.spans import iter_record_pages, write_record_prefix
 from logeion.wire.varints import get_varint, put_varint
 
 from .reasons import Failure
@@ -30,7 +30,7 @@ _RECORD_HEAD = 16
 def find_records(header: BatchHeader, wanted: Container[int], body: memoryview) -> Steps[dict[int, bytes]]:
     """The records with these offsets in a batch's decompressed body, each from its key on."""
     found = {}
-    for page in pages(body, header):
+    for page in iter_record_pages(body, header):
         for delta, _, _, _, key_at, end in page:
             if header.base_offset + delta in wanted:
                 found[header.base_offset + delta] = bytes(body[key_at:end])
@@ -52,21 +52,21 @@ class Letters:
     ) -> bool:
         """Add the letter for this offset of the run. Returns False if it must wait for the next batch."""
         # A reason never costs a letter its copy, and its text goes only with the copy.
-        forms = [(record, "", _why(failure, with_text=True)), (record, "", {})] if record else []
+        forms = [(record, "", _failure_headers(failure, with_text=True)), (record, "", {})] if record else []
         omitted = TOO_LARGE if record else omitted
-        forms += (_NOTHING, omitted, _why(failure, with_text=False)), (_NOTHING, omitted, {})
+        forms += (_NOTHING, omitted, _failure_headers(failure, with_text=False)), (_NOTHING, omitted, {})
         for form in forms:
-            letter = self._letter(offset, run, *form)
+            letter = self._encode_letter(offset, run, *form)
             if len(letter) <= self._room:
                 break
         if self.count and len(self._body) + len(letter) > self._room:
             return False
-        begin_record(self._body, 0, self.count, len(letter))
+        write_record_prefix(self._body, 0, self.count, len(letter))
         self._body += letter
         self.count += 1
         return True
 
-    def _letter(self, offset: int, run: Run, record: bytes, omitted: str, why: dict[str, object]) -> bytearray:
+    def _encode_letter(self, offset: int, run: Run, record: bytes, omitted: str, why: dict[str, object]) -> bytearray:
         headers: dict[str, object] = {
             "topic": self._topic,
             "partition": self._partition,
@@ -93,7 +93,7 @@ class Letters:
                 letter += data
         return letter
 
-    def batch(self, now_ms: int) -> bytes:
+    def build_batch(self, now_ms: int) -> bytes:
         """The batch of all letters."""
         return new_batch(
             self._body,
@@ -104,7 +104,7 @@ class Letters:
         )
 
 
-def _why(failure: Failure | None, *, with_text: bool) -> dict[str, object]:
+def _failure_headers(failure: Failure | None, *, with_text: bool) -> dict[str, object]:
     if failure is None:
         return {}
     parts = {"exception": failure.reason.exception, "reason": failure.reason.text if with_text else ""}

@@ -22,7 +22,7 @@ from logeion.wire.schema.share_records import ACK_REJECT, ACK_RELEASE, ACK_RENEW
 
 from ..messages import ARCHIVING, AVAILABLE, FINISHED, Acknowledge, Acquire, FileSpan, QueueProgress, StoredRange
 from ..rules.queue_settings import KEYS, QueueSettings
-from .acknowledgements import UNSTARTED, by_type, check_form
+from .acknowledgements import UNSTARTED, check_well_formed, split_ranges_by_type
 from .reasons import Reasons
 from .runs import Run, Runs
 
@@ -64,7 +64,7 @@ class QueueMachine:
         self._log_start = 0
         self._inherited_end = inherited_end
         for stored in progress.ranges:
-            run = Run.of(stored)
+            run = Run.from_stored(stored)
             if run.state == ARCHIVING:
                 self.archiving.add(run)
             else:
@@ -75,7 +75,7 @@ class QueueMachine:
     # Questions
 
     @property
-    def start(self) -> int:
+    def start_offset(self) -> int:
         """Kafka's start offset: all records below it are finished."""
         start = self.end
         for runs in (self.locked.all, self.ready.all, self.delayed.all, self.archiving.all):
@@ -85,37 +85,37 @@ class QueueMachine:
 
     def has_records(self, readable_end: float) -> bool:
         """Whether an acquisition would get anywhere, if the log can be read below this offset."""
-        if self._room_for_locks() <= 0:
+        if self._free_lock_count() <= 0:
             return False
         if self.ready.all:
             return self.ready.all[0].first < readable_end
-        return self.end < readable_end and self._room_for_new() > 0
+        return self.end < readable_end and self._new_record_capacity() > 0
 
     def blocking_limit(self, readable_end: float) -> str:
         """The name of the limit that withholds readable records; empty if there is none."""
         first = self.ready.all[0].first if self.ready.all else self.end
         if first >= readable_end or self.has_records(readable_end):
             return ""
-        if self.settings.overtakes and self._room_for_locks() > 0:
+        if self.settings.limits_by_lock_count and self._free_lock_count() > 0:
             return "the fixed limit on a queue's unfinished records"
         return KEYS["locks_max"]
 
-    def _room_for_locks(self) -> float:
-        return self.settings.locks_max - self.locked.size if self.settings.overtakes else math.inf
+    def _free_lock_count(self) -> float:
+        return self.settings.locks_max - self.locked.size if self.settings.limits_by_lock_count else math.inf
 
-    def _room_for_new(self) -> int:
-        if not self.settings.overtakes:
-            return max(self.start, self._log_start) + self.settings.locks_max - self.end
+    def _new_record_capacity(self) -> int:
+        if not self.settings.limits_by_lock_count:
+            return max(self.start_offset, self._log_start) + self.settings.locks_max - self.end
         unfinished = (self.locked, self.ready, self.delayed, self.archiving)
         if sum(len(runs.all) for runs in unfinished) >= OPEN_RUNS_MAX:
             return 0
         return OPEN_RECORDS_MAX - sum(runs.size for runs in unfinished)
 
-    def take_changes(self, *, whole: bool) -> QueueProgress:
+    def pop_changes(self, *, whole: bool) -> QueueProgress:
         """What is to be stored: the changes since the last call, or the ``whole`` progress."""
         ranges, self.changes = self.changes, []
         if whole:
-            ranges = [run.stored() for runs in (self.ready, self.delayed, self.archiving) for run in runs.all]
+            ranges = [run.to_stored() for runs in (self.ready, self.delayed, self.archiving) for run in runs.all]
             ranges += (StoredRange(run.first, run.last, AVAILABLE, run.count - 1) for run in self.locked.all)
             ranges.sort(key=lambda stored: stored.first)
         return QueueProgress(self.end, ranges, self.dead, self.deleted)
@@ -126,10 +126,10 @@ class QueueMachine:
         self, wish: Acquire, lane: Hashable, batch_at: BatchAt, now_ms: int
     ) -> tuple[list[tuple[int, int, int]], list[FileSpan]]:
         """Lock records, the lowest offsets first. Returns each (first, last, delivery count), and the batches."""
-        acquisition = _Acquisition(wish, int(min(wish.max_records, self._room_for_locks())))
-        self._take_again(acquisition, batch_at)
+        acquisition = _Acquisition(wish, int(min(wish.max_records, self._free_lock_count())))
+        self._acquire_redeliveries(acquisition, batch_at)
         if not self.ready.all and not acquisition.throttled:
-            self._take_new(acquisition, batch_at)
+            self._acquire_new_records(acquisition, batch_at)
         due_ms = now_ms + self.settings.lock_ms
         ranges: list[tuple[int, int, int]] = []
         for run in acquisition.runs:
@@ -142,23 +142,25 @@ class QueueMachine:
                 ranges.append((run.first, run.last, count))
         return ranges, acquisition.spans
 
-    def _take_again(self, acquisition: _Acquisition, batch_at: BatchAt) -> None:
+    def _acquire_redeliveries(self, acquisition: _Acquisition, batch_at: BatchAt) -> None:
         while self.ready.all:
             run = self.ready.all[0]
-            most = self._throttle(run)
+            most = self._redelivery_batch_limit(run)
             if acquisition.runs and (most == 1 or acquisition.throttled != (most is not None)):
                 return
             if (batch := acquisition.next_batch(batch_at, run.first)) is None:
                 return
             last = min(run.last, batch.last)
             if batch.span is None:
-                self._finish(self.ready.take(run.first, last))
+                self._mark_finished(self.ready.pop_range(run.first, last))
                 continue
             if most is not None and not acquisition.runs:
                 acquisition.throttled, acquisition.records = True, min(acquisition.records, most)
-            acquisition.runs += self.ready.take(run.first, acquisition.hold(batch.span, run.first, last))
+            acquisition.runs += self.ready.pop_range(
+                run.first, acquisition.reserve_offsets(batch.span, run.first, last)
+            )
 
-    def _throttle(self, run: Run) -> int | None:
+    def _redelivery_batch_limit(self, run: Run) -> int | None:
         """The most records that go out together with these; None without a limit.
 
         A record that kills its worker must not use up the attempts of its neighbours. So from half of the attempts on
@@ -170,12 +172,12 @@ class QueueMachine:
             return None
         return 1 if run.count >= limit - 1 else max(1, run.width >> halvings)
 
-    def _take_new(self, acquisition: _Acquisition, batch_at: BatchAt) -> None:
-        acquisition.records = min(acquisition.records, self._room_for_new())
+    def _acquire_new_records(self, acquisition: _Acquisition, batch_at: BatchAt) -> None:
+        acquisition.records = min(acquisition.records, self._new_record_capacity())
         first = self.end
         while (batch := acquisition.next_batch(batch_at, self.end)) is not None:
             if batch.span is not None:
-                self.end = acquisition.hold(batch.span, self.end, batch.last) + 1
+                self.end = acquisition.reserve_offsets(batch.span, self.end, batch.last) + 1
                 if self.end <= batch.last:
                     break
             else:
@@ -187,55 +189,55 @@ class QueueMachine:
     def return_unsent(self, member: str, ranges: list[tuple[int, int, int]]) -> None:
         """The member never got these ranges: undo their acquisition."""
         for first, last, count in ranges:
-            for run in list(self.locked.within(first, last)):
+            for run in list(self.locked.iter_range(first, last)):
                 if (run.member, run.count) == (member, count):
-                    self._undo(self.locked.take(run.first, run.last))
+                    self._undo_acquisition(self.locked.pop_range(run.first, run.last))
 
     # Acknowledging
 
     def acknowledge(self, message: Acknowledge, now_ms: int) -> None:
         """Apply all acknowledgements. Raises ``KafkaError``, and then changes nothing."""
-        check_form(message, may_renew=self.settings.may_renew)
-        start = self.start
+        check_well_formed(message, may_renew=self.settings.may_renew)
+        start = self.start_offset
         for first, last, _ in message.ranges:
             # Kafka confirms what lies below the start. But an earlier Queue's lock must not pass as held.
             if first < min(start, self._inherited_end):
-                raise _no_lock(first)
+                raise _no_lock_error(first)
             if last >= start:
-                self._check_held(message.member, max(first, start), last, start)
-        for first, last, kind, reason in by_type(message, start):
-            runs = self.locked.take(first, last)
+                self._check_locks_held(message.member, max(first, start), last, start)
+        for first, last, kind, reason in split_ranges_by_type(message, start):
+            runs = self.locked.pop_range(first, last)
             if reason is not None and kind in (ACK_RELEASE, ACK_REJECT) and self.settings.dead_letter_topic:
-                self._note(runs, reason, rejected=kind == ACK_REJECT)
+                self._record_failure_reason(runs, reason, rejected=kind == ACK_REJECT)
             if kind == ACK_RENEW:
-                self._renew(runs, now_ms + self.settings.lock_ms)
+                self._renew_locks(runs, now_ms + self.settings.lock_ms)
             elif kind == ACK_RELEASE:
                 self._release(runs, now_ms)
             elif kind == UNSTARTED:
-                self._undo(runs)
+                self._undo_acquisition(runs)
             elif kind == ACK_REJECT:
                 for run in runs:
-                    self._give_up(run, rejected=True)
+                    self._mark_dead(run, rejected=True)
             else:
-                self._finish(runs)
+                self._mark_finished(runs)
 
-    def _note(self, runs: list[Run], reason: Reason, *, rejected: bool) -> None:
+    def _record_failure_reason(self, runs: list[Run], reason: Reason, *, rejected: bool) -> None:
         # Only in a group with copies has the Gateway checked that the worker may write to the letters' topic.
         kept = reason if self.settings.copies_records else Reason(reason.exception)
         for run in runs:
-            self.reasons.note(run, kept, dead=rejected or run.count >= self.settings.delivery_limit)
+            self.reasons.record_reason(run, kept, dead=rejected or run.count >= self.settings.delivery_limit)
 
-    def _check_held(self, member: str, first: int, last: int, start: int) -> None:
+    def _check_locks_held(self, member: str, first: int, last: int, start: int) -> None:
         if last >= max(self.end, self._inherited_end) and start < self.end:
             raise InvalidRequestError(f"offset {last} was never acquired")
-        for run in self.locked.within(first, last):
+        for run in self.locked.iter_range(first, last):
             if run.first > first or run.member != member:
                 break
             first = run.last + 1
         if first <= last:
-            raise _no_lock(first)
+            raise _no_lock_error(first)
 
-    def _renew(self, runs: list[Run], due_ms: int) -> None:
+    def _renew_locks(self, runs: list[Run], due_ms: int) -> None:
         for run in runs:
             self.locked.add(replace(run, due_ms=due_ms))
             self.due_ms = min(self.due_ms, due_ms)
@@ -243,9 +245,9 @@ class QueueMachine:
     def release_locks(self, lane: Hashable, member: str | None, now_ms: int) -> None:
         """Release what this member, or any member, has acquired on this lane. The attempts count."""
         for run in [run for run in self.locked.all if run.lane == lane and member in (None, run.member)]:
-            self._release(self.locked.take(run.first, run.last), now_ms)
+            self._release(self.locked.pop_range(run.first, run.last), now_ms)
 
-    def pass_markers(self, batch_at: BatchAt) -> None:
+    def skip_markers(self, batch_at: BatchAt) -> None:
         """Finish the transaction markers and gaps that are next in turn, or they would later count as deleted jobs."""
         while True:
             offset = self.ready.all[0].first if self.ready.all else self.end
@@ -253,24 +255,24 @@ class QueueMachine:
             if batch is None or (batch.span is not None and not batch.is_marker):
                 return
             if self.ready.all:
-                self._finish(self.ready.take(offset, batch.last))
+                self._mark_finished(self.ready.pop_range(offset, batch.last))
             else:
                 self._skip_to(batch.last + 1)
 
-    def archived(self, first: int, last: int) -> None:
+    def on_archived(self, first: int, last: int) -> None:
         """The dead letters of these offsets are durable."""
-        self._finish(self.archiving.take(first, last))
+        self._mark_finished(self.archiving.pop_range(first, last))
 
     # Time, and the log's start
 
-    def elapsed(self, now_ms: int) -> None:
+    def on_timer(self, now_ms: int) -> None:
         """End the locks and the delays that are due."""
         if now_ms < self.due_ms:
             return
         for run in [run for run in self.locked.all if run.due_ms <= now_ms]:
-            self._release(self.locked.take(run.first, run.last), now_ms)
+            self._release(self.locked.pop_range(run.first, run.last), now_ms)
         for run in [run for run in self.delayed.all if run.due_ms <= now_ms]:
-            self.delayed.take(run.first, run.last)
+            self.delayed.pop_range(run.first, run.last)
             self._make_available(run, now_ms)
         self.due_ms = min((run.due_ms for run in (*self.locked.all, *self.delayed.all)), default=math.inf)
 
@@ -286,9 +288,9 @@ class QueueMachine:
         self._log_start, deleted = log_start, 0
         for runs in (self.ready, self.delayed):
             if runs.all and runs.all[0].first < log_start:
-                gone = runs.take(0, log_start - 1)
+                gone = runs.pop_range(0, log_start - 1)
                 deleted += sum(run.size for run in gone)
-                self._finish(gone)
+                self._mark_finished(gone)
         if self.end < log_start:
             deleted += log_start - self.end
             self._skip_to(log_start)
@@ -297,7 +299,7 @@ class QueueMachine:
 
     # Changes of state
 
-    def _undo(self, runs: list[Run]) -> None:
+    def _undo_acquisition(self, runs: list[Run]) -> None:
         """Takes an acquisition back. It was not stored, so this is no change to store."""
         for run in runs:
             self.ready.add(Run(run.first, run.last, count=run.count - 1, width=run.width))
@@ -305,13 +307,13 @@ class QueueMachine:
     def _release(self, runs: list[Run], now_ms: int) -> None:
         for run in runs:
             if run.count >= self.settings.delivery_limit:
-                self._give_up(run, rejected=False)
+                self._mark_dead(run, rejected=False)
                 continue
             delay_ms = self.settings.delay_ms(run.count)
             due_ms = now_ms + delay_ms if delay_ms else 0
             released = Run(run.first, run.last, AVAILABLE, run.count, due_ms, width=run.width)
             self._make_available(released, now_ms)
-            self.changes.append(released.stored())
+            self.changes.append(released.to_stored())
 
     def _make_available(self, run: Run, now_ms: int) -> None:
         if run.due_ms > now_ms:
@@ -320,20 +322,20 @@ class QueueMachine:
         else:
             self.ready.add(replace(run, due_ms=0))
 
-    def _give_up(self, run: Run, *, rejected: bool) -> None:
+    def _mark_dead(self, run: Run, *, rejected: bool) -> None:
         self.dead += run.size
         if self.settings.dead_letter_topic:
             dead = Run(run.first, run.last, ARCHIVING, run.count, rejected=rejected)
             self.archiving.add(dead)
-            self.changes.append(dead.stored())
+            self.changes.append(dead.to_stored())
         else:
-            self._finish([run])
+            self._mark_finished([run])
 
     def _skip_to(self, offset: int) -> None:
-        self._finish([Run(self.end, offset - 1)])
+        self._mark_finished([Run(self.end, offset - 1)])
         self.end = offset
 
-    def _finish(self, runs: list[Run]) -> None:
+    def _mark_finished(self, runs: list[Run]) -> None:
         changes = self.changes
         for run in runs:
             if self.reasons.by_offset:
@@ -342,7 +344,7 @@ class QueueMachine:
             changes.append(StoredRange(changes.pop().first if follows else run.first, run.last, FINISHED))
 
 
-def _no_lock(offset: int) -> InvalidRecordStateError:
+def _no_lock_error(offset: int) -> InvalidRecordStateError:
     return InvalidRecordStateError(
         f"this member has no lock on offset {offset}: the lock has ended, or the record is acknowledged already"
     )
@@ -370,7 +372,7 @@ class _Acquisition:
             return None
         return batch
 
-    def hold(self, span: FileSpan, first: int, last: int) -> int:
+    def reserve_offsets(self, span: FileSpan, first: int, last: int) -> int:
         """Count these offsets of a batch. Returns the last one that fits."""
         if not self.spans or span != self.spans[-1]:
             self.spans.append(span)

@@ -63,10 +63,10 @@ class ProgressWriter(Component):
         self._alone = True
         # Each call of ``when_stored``, with the write that it waits for and its deadline.
         self._waiting: deque[tuple[int, float, Callable[[bool], None]]] = deque()
-        self._alarm = Alarm(shell.loop, self._give_up)
+        self._alarm = Alarm(shell.loop, self._expire_waiters)
 
     @property
-    def settled(self) -> bool:
+    def is_fully_stored(self) -> bool:
         """Whether all changes are durable."""
         return self._done >= self._needed and not (self.machine is not None and self.machine.changes)
 
@@ -81,7 +81,7 @@ class ProgressWriter(Component):
                 found = await find_leader(self._shell, question)
                 store = await LeaderLane.dial(self._shell, question, found, store_socket, self.on_message)
                 try:
-                    await self._serve(store)
+                    await self._run_store_session(store)
                 finally:
                     self._store = None
                     store.lane.close("the progress is opened again")
@@ -91,9 +91,9 @@ class ProgressWriter(Component):
                 self.obstacle = str(error)
             if self._done > done:
                 retries.failures = 0
-            await retries.pause(self.obstacle)
+            await retries.back_off(self.obstacle)
 
-    async def _serve(self, store: LeaderLane) -> None:
+    async def _run_store_session(self, store: LeaderLane) -> None:
         closed = asyncio.Event()
         store.lane.on_closed = lambda lane, reason: closed.set()
         opened = await store.request(
@@ -137,7 +137,7 @@ class ProgressWriter(Component):
         if machine.changes or self._needed > self._sent:
             self._sent = self._needed = self._sent + 1
             self._under_way += 1
-            message = m.StoreProgress(progress=machine.take_changes(whole=self._whole), whole=self._whole)
+            message = m.StoreProgress(progress=machine.pop_changes(whole=self._whole), whole=self._whole)
             self._whole = False
             store.call(message, partial(self._on_reply, store, self._sent, self.loop.time()))
 
@@ -153,7 +153,7 @@ class ProgressWriter(Component):
             self._waiting.popleft()[2](True)
         self.flush()
 
-    def _give_up(self) -> None:
+    def _expire_waiters(self) -> None:
         now = self.loop.time()
         while self._waiting and self._waiting[0][1] <= now:
             self._waiting.popleft()[2](False)

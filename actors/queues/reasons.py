@@ -28,7 +28,7 @@ class Reasons:
     def __init__(self) -> None:
         self.by_offset: dict[int, Failure] = {}
 
-    def note(self, run: Run, reason: Reason, *, dead: bool) -> None:
+    def record_reason(self, run: Run, reason: Reason, *, dead: bool) -> None:
         """Replace the reason of these records, or add it while there is room."""
         failure, most = Failure(reason, run.count), RECORDS_MAX if dead else RETRIED_MAX
         for offset in range(run.first, run.last + 1):

@@ -32,7 +32,7 @@ class Run(msgspec.Struct, frozen=True):
     lane: Hashable = None
 
     @classmethod
-    def of(cls, stored: StoredRange) -> Run:
+    def from_stored(cls, stored: StoredRange) -> Run:
         """The run of a stored range."""
         return cls(*astuple(stored))
 
@@ -41,11 +41,11 @@ class Run(msgspec.Struct, frozen=True):
         """How many offsets the run has."""
         return self.last - self.first + 1
 
-    def stored(self) -> StoredRange:
+    def to_stored(self) -> StoredRange:
         """The durable part of a run that is not locked."""
         return StoredRange(self.first, self.last, self.state, self.count, self.due_ms, self.rejected)
 
-    def meets(self, following: Run) -> bool:
+    def can_merge_with(self, following: Run) -> bool:
         """Whether both runs could be one."""
         return self.last + 1 == following.first and astuple(self)[2:] == astuple(following)[2:]
 
@@ -62,15 +62,15 @@ class Runs:
         runs = self.all
         self.size += run.last - run.first + 1
         low = high = bisect_left(runs, run.first, key=_LAST)
-        if high < len(runs) and run.meets(runs[high]):
+        if high < len(runs) and run.can_merge_with(runs[high]):
             run = replace(run, last=runs[high].last)
             high += 1
-        if low and runs[low - 1].meets(run):
+        if low and runs[low - 1].can_merge_with(run):
             low -= 1
             run = replace(run, first=runs[low].first)
         runs[low:high] = (run,)
 
-    def within(self, first: int, last: int) -> Iterator[Run]:
+    def iter_range(self, first: int, last: int) -> Iterator[Run]:
         """The parts of the runs that lie between these offsets."""
         runs = self.all
         for at in range(bisect_left(runs, first, key=_LAST), len(runs)):
@@ -81,9 +81,9 @@ class Runs:
                 run = replace(run, first=max(run.first, first), last=min(run.last, last))
             yield run
 
-    def take(self, first: int, last: int) -> list[Run]:
-        """Remove and return what ``within`` finds."""
-        taken = list(self.within(first, last))
+    def pop_range(self, first: int, last: int) -> list[Run]:
+        """Remove and return what ``iter_range`` finds."""
+        taken = list(self.iter_range(first, last))
         if taken:
             runs = self.all
             low = bisect_left(runs, first, key=_LAST)

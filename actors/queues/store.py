@@ -51,7 +51,7 @@ class StoreShell(StateLogShell):
     def __init__(self, spec: CompanionSpec, system: System) -> None:
         super().__init__(spec, system)
         self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket, self.suspicion)
-        self._topics: Topics = Topics(self.system, spec.run_dir, self._topics_changed)
+        self._topics: Topics = Topics(self.system, spec.run_dir, self._on_topics_changed)
         # The bytes of the records from the log's start on, and how many make a checkpoint due.
         self._bytes, self._bytes_max = 0, CHECKPOINT_BYTES
         self._checkpointing = False
@@ -59,13 +59,13 @@ class StoreShell(StateLogShell):
     async def start(self) -> None:
         """Fence the earlier stores, read the log, listen."""
         spec = self.spec
-        end = await self.fence(WRITER)
+        end = await self.fence_other_writers(WRITER)
         self.ledger = Ledger(end)
-        await self.replay(end, self._replayed)
+        await self.replay(end, self._replay_record)
         self._topics.start()
         self.listen(store_socket(spec.topic_id, spec.partition))
 
-    def _replayed(self, key: bytes, value: bytes | None) -> None:
+    def _replay_record(self, key: bytes, value: bytes | None) -> None:
         self._bytes += len(key) + len(value or b"")
         self.ledger.apply(*records.decode(key, value))
 
@@ -77,9 +77,9 @@ class StoreShell(StateLogShell):
             if type(message) is m.StoreProgress:
                 # A held batch refuses no progress: the lane's next write builds on this one. A lane has at most two.
                 assert lane.peer is not None
-                step = self.ledger.store(lane, lane.peer.node, message)
-                self._carry_out(step, at_once=frame.alone)
-                self.writer.when_committed(partial(lane.reply, request, step.answer))
+                step = self.ledger.store_progress(lane, lane.peer.node, message)
+                self._execute_step(step, at_once=frame.alone)
+                self.writer.call_when_committed(partial(lane.reply, request, step.answer))
             elif self.writer.refusal is not None and isinstance(message, NEED_LOG):
                 lane.reply(request, self.writer.refusal)
             else:
@@ -88,39 +88,39 @@ class StoreShell(StateLogShell):
             lane.reply(request, m.Refused(code=error.code, reason=str(error)))
 
     def on_lane_closed(self, lane: Lane, reason: str) -> None:
-        """See ``Ledger.lane_closed``."""
-        self.ledger.lane_closed(lane)
+        """See ``Ledger.on_lane_closed``."""
+        self.ledger.on_lane_closed(lane)
 
     @handles(m.OpenProgress)
-    def _open(self, lane: Lane, request: int, message: m.OpenProgress) -> None:
+    def _on_open_progress(self, lane: Lane, request: int, message: m.OpenProgress) -> None:
         assert lane.peer is not None
-        self._answer(lane, request, self.ledger.open(lane, lane.peer, message))
+        self._commit_and_reply(lane, request, self.ledger.open_writer(lane, lane.peer, message))
 
     @handles(m.ResetQueues)
-    def _reset(self, lane: Lane, request: int, message: m.ResetQueues) -> None:
-        self._answer(lane, request, self.ledger.reset(message))
+    def _on_reset_queues(self, lane: Lane, request: int, message: m.ResetQueues) -> None:
+        self._commit_and_reply(lane, request, self.ledger.reset_progress(message))
 
     @handles(m.DeleteQueues)
-    def _delete(self, lane: Lane, request: int, message: m.DeleteQueues) -> None:
-        self._answer(lane, request, self.ledger.delete(message))
+    def _on_delete_queues(self, lane: Lane, request: int, message: m.DeleteQueues) -> None:
+        self._commit_and_reply(lane, request, self.ledger.delete_progress(message))
 
-    def _answer(self, lane: Lane, request: int, step: Step) -> None:
-        self._carry_out(step)
-        self._forget_deleted()
+    def _commit_and_reply(self, lane: Lane, request: int, step: Step) -> None:
+        self._execute_step(step)
+        self._forget_deleted_topics()
         reply = partial(lane.reply, request, step.answer)
-        self.writer.when_committed(
-            partial(self.after, LEASE_OVER_S, reply) if step.leased else reply, partial(lane.reply, request)
+        self.writer.call_when_committed(
+            partial(self.call_later, LEASE_OVER_S, reply) if step.leased else reply, partial(lane.reply, request)
         )
 
-    def _topics_changed(self) -> None:
-        self._leaders.follow(self._topics.image)
-        self._forget_deleted()
+    def _on_topics_changed(self) -> None:
+        self._leaders.on_metadata_changed(self._topics.image)
+        self._forget_deleted_topics()
 
-    def _forget_deleted(self) -> None:
+    def _forget_deleted_topics(self) -> None:
         if self._topics.known.is_set():
-            self._carry_out(self.ledger.forget_deleted(self._topics.image.topics, self._topics.applied))
+            self._execute_step(self.ledger.forget_deleted_topics(self._topics.image.topics, self._topics.applied))
 
-    def _carry_out(self, step: Step, *, at_once: bool = False) -> None:
+    def _execute_step(self, step: Step, *, at_once: bool = False) -> None:
         for key, value in step.records:
             record = records.encode(key, value)
             self._bytes += len(record.key or b"") + len(record.value or b"")
@@ -131,8 +131,8 @@ class StoreShell(StateLogShell):
             self._checkpointing = True
             self.spawn(self._checkpoint())
 
-    async def _committed(self) -> None:
-        self.writer.when_committed((committed := asyncio.Event()).set)
+    async def _wait_committed(self) -> None:
+        self.writer.call_when_committed((committed := asyncio.Event()).set)
         await committed.wait()
 
     async def _checkpoint(self) -> None:
@@ -140,30 +140,35 @@ class StoreShell(StateLogShell):
         assert isinstance(before, m.Advanced)
         self._bytes, keys = 0, list(self.ledger.accounts)
         for at in range(0, len(keys), STEP_KEYS):
-            self._carry_out(self.ledger.write_again(keys[at : at + STEP_KEYS]))
-            await self._committed()
+            self._execute_step(self.ledger.rewrite_snapshots(keys[at : at + STEP_KEYS]))
+            await self._wait_committed()
         self._bytes_max = self._bytes + max(CHECKPOINT_BYTES, 2 * self._bytes)
         # A key that was deleted before this checkpoint has no snapshot in it. That deletion must be durable too.
-        await self._committed()
+        await self._wait_committed()
         await self._partition.request(m.TrimLog(epoch=self.spec.epoch, offset=before.high_watermark), timeout_s=START_S)
         self._checkpointing = False
 
     # Describing
 
     @handles(m.DescribeQueues)
-    async def _describe(self, lane: Lane, request: int, message: m.DescribeQueues) -> None:
+    async def _on_describe_queues(self, lane: Lane, request: int, message: m.DescribeQueues) -> None:
         accounts = self.ledger.accounts
         keys = sorted(key for key in accounts if message.group in (None, key.group))
         if keys and not self._topics.known.is_set():
             await asyncio.wait([known := self.spawn(self._topics.known.wait())], timeout=DESCRIBE_S)
             known.cancel()
-        asked = {key: (self._ask_leader(key), self._ask_queue(accounts[key])) async for key in self._begun(keys)}
+        asked = {
+            key: (self._request_log_state(key), self._request_lock_count(accounts[key]))
+            async for key in self._keys_with_progress(keys)
+        }
         if asked:
             await asyncio.wait([answer for pair in asked.values() for answer in pair], timeout=DESCRIBE_S)
-        entries = [self._entry(key, asked[key], message) async for key in self._begun([*asked])]
-        self.writer.when_committed(partial(lane.reply, request, m.QueuesDescribed(entries=entries)))
+        entries = [
+            self._build_queue_entry(key, asked[key], message) async for key in self._keys_with_progress([*asked])
+        ]
+        self.writer.call_when_committed(partial(lane.reply, request, m.QueuesDescribed(entries=entries)))
 
-    async def _begun(self, keys: list[QueueKey]) -> AsyncIterator[QueueKey]:
+    async def _keys_with_progress(self, keys: list[QueueKey]) -> AsyncIterator[QueueKey]:
         """Those of the keys that still have a progress, over several turns of the loop."""
         for number, key in enumerate(keys, 1):
             if not number % STEP_KEYS:
@@ -171,7 +176,7 @@ class StoreShell(StateLogShell):
             if key in self.ledger.accounts and self.ledger.accounts[key].end >= 0:
                 yield key
 
-    def _ask_leader(self, key: QueueKey) -> asyncio.Future[object]:
+    def _request_log_state(self, key: QueueKey) -> asyncio.Future[object]:
         answer: asyncio.Future[object] = self.loop.create_future()
         state = self._topics.image.partition(key.topic_id, key.partition)
         if state is None:
@@ -181,7 +186,7 @@ class StoreShell(StateLogShell):
             self._leaders.call(self._topics.image, state, watch, answer.set_result, DESCRIBE_S)
         return answer
 
-    def _ask_queue(self, account: Account) -> asyncio.Future[object]:
+    def _request_lock_count(self, account: Account) -> asyncio.Future[object]:
         answer: asyncio.Future[object] = self.loop.create_future()
         if account.writer is None:
             answer.set_result(m.LocksCounted(locked=0))
@@ -189,14 +194,14 @@ class StoreShell(StateLogShell):
             cast("Lane", account.writer).call(m.CountLocks(), on_reply=answer.set_result, timeout_s=DESCRIBE_S)
         return answer
 
-    def _entry(
+    def _build_queue_entry(
         self, key: QueueKey, answers: Iterable[asyncio.Future[object]], message: m.DescribeQueues
     ) -> m.QueueEntry:
         state, locks = (answer.result() if answer.done() else None for answer in answers)
         account, log = self.ledger.accounts[key], None
         if isinstance(state, m.Advanced):
-            committed = QueueSettings.of(self._topics.image.configs_of("group", key.group)).read_committed
+            committed = QueueSettings.from_configs(self._topics.image.configs_of("group", key.group)).read_committed
             log = state.log_start, state.last_stable if committed else state.high_watermark
         locked = locks.locked if isinstance(locks, m.LocksCounted) else None
-        entry = account.described(key, log, locked, self.system.true_ms())
+        entry = account.describe_queue(key, log, locked, self.system.unskewed_now_ms())
         return replace(entry, progress=account.progress) if message.with_progress else entry

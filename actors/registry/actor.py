@@ -48,14 +48,14 @@ class RegistryShell(Shell):
         tls = registry_context(config) if config.registry_cert_file() else None
         self._port = HttpPort(config.registry_bind(), config.registry.port, tls, "registry.port")
         cluster = self._cluster = ClusterView(spec.node, config, Path(spec.data_dir), self.loop, self.system)
-        self.checkers: Checkers = Checkers(self.loop, f"{spec.title} checker")
+        self.checkers: Checkers = Checkers(self.loop, f"{spec.process_title} checker")
         self.registry: Registry = Registry(Replica(cluster), self.checkers)
-        self._validation = Validation(self.registry.replica, f"{spec.title} record checker")
-        self._metadata = cluster.follow(spec.run_dir, lambda _: self.registry.replica.follow())
+        self._validation = Validation(self.registry.replica, f"{spec.process_title} record checker")
+        self._metadata = cluster.follow_metadata(spec.run_dir, lambda _: self.registry.replica.on_metadata_changed())
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the newest users and ACLs")
         self.listen(m.REGISTRY)
-        await self._port.answer(rest.Rest(config, self.registry, Logins(cluster)), rest.RestConnection)
+        await self._port.start_serving(rest.Rest(config, self.registry, Logins(cluster)), rest.RestConnection)
         log.info("listening on %s", ", ".join(self._port.addresses))
 
     async def stop(self) -> None:
@@ -64,35 +64,39 @@ class RegistryShell(Shell):
 
     def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         if isinstance(message, m.CheckPayloads):
-            self.spawn(self.on_question(lane, request, message, bytes(frame.view)))
+            self.spawn(self.on_request(lane, request, message, bytes(frame.view)))
         else:
             super().on_message(lane, request, message, frame)
 
     @handles(*get_args(Question))
-    async def on_question(self, lane: Lane, request: int, message: Question, payload: bytes = b"") -> None:
+    async def on_request(self, lane: Lane, request: int, message: Question, payload: bytes = b"") -> None:
         try:
-            answer = await self._answer(message, payload)
+            answer = await self._handle_request(message, payload)
         except (LaneError, LogeionError) as error:
             answer = m.Refused(code=RequestTimedOutError.code, reason=str(error))
         lane.reply(request, answer)
 
-    def _rights(self, asked: m.ForUser) -> Permissions:
+    def _permissions_for(self, asked: m.ForUser) -> Permissions:
         return Permissions(self._cluster.access, asked.principal, asked.host) if asked.principal else EVERYTHING
 
-    async def _answer(self, message: Question, payload: bytes) -> m.Message:
+    async def _handle_request(self, message: Question, payload: bytes) -> m.Message:
         replica = self.registry.replica
         match message:
             case m.ReadSchemas():
-                return await replica.writer(message.topic_id, message.epoch).page(message.offset)
+                return await replica.require_writer(message.topic_id, message.epoch).read_page(message.offset)
             case m.ChangeSchemas():
-                return await replica.writer(message.topic_id, message.epoch).ask(message.change)
+                return await replica.require_writer(message.topic_id, message.epoch).submit_change(message.change)
             case m.JudgeSchemas():
-                return await self._validation.judge(message)
+                return await self._validation.validate_schema_ids(message)
             case m.CheckPayloads():
-                return await self._validation.check(message, payload)
+                return await self._validation.check_payloads(message, payload)
             case m.ListSubjects() | m.ShowSubject():
-                return await console.answer(replica.store, self.checkers, message, self._rights(message))
+                return await console.handle_page_request(
+                    replica.store, self.checkers, message, self._permissions_for(message)
+                )
             case m.EncodePart():
-                return await console.encoded(self.registry, message, self._rights(message))
+                return await console.encode_key_or_value(self.registry, message, self._permissions_for(message))
             case m.DecodeParts():
-                return await console.decoded(replica.store, self.checkers, message, self._rights(message))
+                return await console.decode_keys_and_values(
+                    replica.store, self.checkers, message, self._permissions_for(message)
+                )

@@ -13,8 +13,8 @@ from typing import TypeVar
 import msgspec
 
 from logeion.schemas import FORMATS, SchemaError
-from logeion.schemas.errors import shortened
-from logeion.schemas.limits import REFERENCES_MAX, check_size, is_deeper
+from logeion.schemas.errors import shorten_text
+from logeion.schemas.limits import REFERENCES_MAX, check_size, exceeds_depth
 from logeion.wire.acls import Operation
 
 from ..runtime.cluster.permissions import CLUSTER, DESCRIBE, EVERYTHING, TOPIC, Permissions
@@ -41,14 +41,14 @@ class Call:
 
     # Path and query
 
-    def flag(self, name: str) -> bool:
+    def query_flag(self, name: str) -> bool:
         """Python's client writes True and False with a capital."""
         return self.query.get(name, "").lower() == "true"
 
-    def page(self, items: Sequence[T], most: int = ID_MAX) -> list[T]:
+    def paginate(self, items: Sequence[T], most: int = ID_MAX) -> list[T]:
         """The part that ``offset`` and ``limit`` ask for. A negative limit is none."""
         offset, limit = (
-            _integer(self.query.get(name, default)) for name, default in (("offset", "0"), ("limit", "-1"))
+            _parse_int(self.query.get(name, default)) for name, default in (("offset", "0"), ("limit", "-1"))
         )
         if offset is None or limit is None or offset < 0:
             raise RegistryError(Code.BAD_REQUEST, "offset and limit must be whole numbers, and offset not negative")
@@ -59,55 +59,55 @@ class Call:
         return self.names["subject"].removeprefix(DEFAULT_CONTEXT)
 
     @property
-    def scope(self) -> str | None:
+    def optional_subject(self) -> str | None:
         """The subject of a config or a mode; None for all subjects."""
         return (self.subject or None) if "subject" in self.names else None
 
     @property
     def version(self) -> int:
         text = self.names["version"]
-        number = LATEST if text.lower() == "latest" else _integer(text)
+        number = LATEST if text.lower() == "latest" else _parse_int(text)
         if number is None or not (number == LATEST or number > 0):
             message = (
-                f"The specified version '{shortened(text)}' is not a valid version id. "
+                f"The specified version '{shorten_text(text)}' is not a valid version id. "
                 'Allowed values are between [1, 2^31-1] and the string "latest"'
             )
             raise RegistryError(Code.BAD_VERSION, message, verbatim=True)
         return number
 
     @property
-    def identity(self) -> int | str:
+    def id_or_guid(self) -> int | str:
         """The id or the GUID in the path."""
         if "guid" in self.names:
             return self.names["guid"].lower()
-        number = _integer(self.names["id"])
+        number = _parse_int(self.names["id"])
         if number is None:
-            raise RegistryError(Code.NO_SCHEMA, f"'{shortened(self.names['id'])}' is no schema's id")
+            raise RegistryError(Code.NO_SCHEMA, f"'{shorten_text(self.names['id'])}' is no schema's id")
         return number
 
     # The body
 
-    def json(self, kind: type[T], code: Code) -> T:
+    def parse_json(self, kind: type[T], code: Code) -> T:
         """The body. ``code`` is for JSON of the wrong shape."""
         try:
             return msgspec.json.decode(self.body, type=kind)
         except msgspec.ValidationError as error:
-            raise RegistryError(code, f"the request's body does not fit: {shortened(str(error), 300)}") from None
+            raise RegistryError(code, f"the request's body does not fit: {shorten_text(str(error), 300)}") from None
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise RegistryError(Code.BAD_REQUEST, f"the request's body is not JSON: {error}") from None
 
-    def schema(self) -> tuple[SchemaFields, Content]:
+    def parse_schema(self) -> tuple[SchemaFields, Content]:
         """The body with a schema. The client must be allowed to read what the schema refers to."""
-        fields = self.json(SchemaFields, Code.BAD_SCHEMA)
+        fields = self.parse_json(SchemaFields, Code.BAD_SCHEMA)
         try:
             check_size(fields.schema)
         except SchemaError as error:
             raise RegistryError(Code.TOO_LARGE, str(error)) from None
-        if is_deeper([fields.metadata, fields.rule_set], EXTRAS_DEPTH_MAX + 1):
+        if exceeds_depth([fields.metadata, fields.rule_set], EXTRAS_DEPTH_MAX + 1):
             raise RegistryError(Code.TOO_LARGE, f"metadata and rules may be nested {EXTRAS_DEPTH_MAX} levels deep")
-        content = fields.content()
+        content = fields.to_content()
         if content.type not in FORMATS:
-            message = f"'{shortened(content.type)}' is no schemaType: use one of {', '.join(FORMATS)}"
+            message = f"'{shorten_text(content.type)}' is no schemaType: use one of {', '.join(FORMATS)}"
             raise RegistryError(Code.BAD_SCHEMA, message)
         if len(content.references) > REFERENCES_MAX or len(content.metadata + content.rules) > EXTRAS_MAX:
             message = f"a schema may have {REFERENCES_MAX} references, and {EXTRAS_MAX:,} bytes of metadata and rules"
@@ -116,24 +116,24 @@ class Call:
             raise RegistryError(Code.BAD_SCHEMA, "two references have the same name")
         for reference in content.references:
             if max(len(reference.name), len(reference.subject)) > NAME_MAX or not LATEST <= reference.version <= ID_MAX:
-                message = f"the reference '{shortened(reference.name)}' has too long a name, or no valid version"
+                message = f"the reference '{shorten_text(reference.name)}' has too long a name, or no valid version"
                 raise RegistryError(Code.BAD_SCHEMA, message)
-            self.need(DESCRIBE, reference.subject)
+            self.require_permission(DESCRIBE, reference.subject)
         return fields, content
 
     # Permissions
 
-    def sees(self, subject: str) -> bool:
+    def may_read_subject(self, subject: str) -> bool:
         """Whether the client may read this subject."""
         return may_read(self.rights, subject)
 
-    def need(self, operation: Operation, subject: str | None) -> None:
+    def require_permission(self, operation: Operation, subject: str | None) -> None:
         """Check the right on the subject; for None on the cluster."""
         if subject is None:
-            denial, what = self.rights.denial(operation, CLUSTER), ""
+            denial, what = self.rights.authorization_error(operation, CLUSTER), ""
         else:
-            denial = self.rights.denial(operation, TOPIC, topic_of(subject))
-            what = f": subject '{shortened(subject)}' has the ACLs of topic '{shortened(topic_of(subject))}'"
+            denial = self.rights.authorization_error(operation, TOPIC, topic_of(subject))
+            what = f": subject '{shorten_text(subject)}' has the ACLs of topic '{shorten_text(topic_of(subject))}'"
         if denial is not None:
             raise RegistryError(Code.NO_RIGHT, f"{denial}{what}")
 
@@ -157,6 +157,6 @@ def check_subject(subject: str) -> None:
         raise RegistryError(Code.BAD_SUBJECT, f"a subject has 1 to {NAME_MAX} characters, all of them printable")
 
 
-def _integer(text: str) -> int | None:
+def _parse_int(text: str) -> int | None:
     digits = text.removeprefix("-")
     return int(text) if digits.isascii() and digits.isdigit() and len(digits) <= 10 and int(digits) <= ID_MAX else None

@@ -22,13 +22,13 @@ MEMORY_BYTES = 1024 * 1024 * 1024
 NICE = 5
 
 
-def frame(item: object) -> bytes:
+def encode_frame(item: object) -> bytes:
     data = pickle.dumps(item)
     return len(data).to_bytes(4) + data
 
 
 def serve(title: str) -> None:
-    host.set_title(title)
+    host.set_process_title(title)
     os.nice(NICE)
     # A lower limit may be in force already.
     with contextlib.suppress(ValueError, OSError):
@@ -44,7 +44,7 @@ def serve(title: str) -> None:
         except MemoryError:
             result = SchemaLimitError(f"the work on the schema needs more than {MEMORY_BYTES >> 20} MiB of memory")
         signal.setitimer(signal.ITIMER_PROF, 0)
-        results.write(frame(result))
+        results.write(encode_frame(result))
         results.flush()
 
 

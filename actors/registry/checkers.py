@@ -56,9 +56,9 @@ class _Checker:
         finally:
             theirs.close()
 
-    async def ask(self, job: object) -> object:
+    async def run_job(self, job: object) -> object:
         """Raises ``ConnectionError`` if the process ends."""
-        await asyncio.get_running_loop().sock_sendall(self._socket, checker.frame(job))
+        await asyncio.get_running_loop().sock_sendall(self._socket, checker.encode_frame(job))
         return pickle.loads(await self._read(int.from_bytes(await self._read(4))))
 
     async def _read(self, size: int) -> bytearray:
@@ -90,7 +90,7 @@ class Checkers(Component):
         """The job's result. Raises ``RegistryError``."""
         try:
             async with asyncio.timeout(JOB_S), self._turns:
-                result = await self._ask(job)
+                result = await self._run_in_checker(job)
         except TimeoutError:
             raise RegistryError(Code.TIMED_OUT, f"no checker has finished the schema within {JOB_S:.0f} s") from None
         except OSError as error:
@@ -101,20 +101,20 @@ class Checkers(Component):
             )
         return result  # type: ignore[return-value]  # the checker has pickled what ``job.run`` returned
 
-    async def _ask(self, job: object) -> object:
-        child = self._take()
+    async def _run_in_checker(self, job: object) -> object:
+        child = self._acquire_checker()
         try:
-            result = await child.ask(job)
+            result = await child.run_job(job)
         except ConnectionError:
-            raise _ended(await self._end(child)) from None
+            raise _error_for_exit_status(await self._kill_and_wait(child)) from None
         except BaseException:
-            self._end(child)
+            self._kill_and_wait(child)
             raise
-        child.idle = self.after(IDLE_S, self._retire, child)
+        child.idle = self.call_later(IDLE_S, self._stop_idle_checker, child)
         self._idle.append(child)
         return result
 
-    def _take(self) -> _Checker:
+    def _acquire_checker(self) -> _Checker:
         while self._idle:
             child = self._idle.pop()
             assert child.idle is not None
@@ -124,16 +124,16 @@ class Checkers(Component):
             child.kill()
         return _Checker(self._title)
 
-    def _retire(self, child: _Checker) -> None:
+    def _stop_idle_checker(self, child: _Checker) -> None:
         self._idle.remove(child)
-        self._end(child)
+        self._kill_and_wait(child)
 
-    def _end(self, child: _Checker) -> asyncio.Future[int]:
+    def _kill_and_wait(self, child: _Checker) -> asyncio.Future[int]:
         child.kill()
         return self.loop.run_in_executor(None, child.process.wait)
 
 
-def _ended(status: int) -> RegistryError:
+def _error_for_exit_status(status: int) -> RegistryError:
     if status == -signal.SIGPROF:
         return RegistryError(
             Code.TOO_LARGE, f"the work on the schema takes more than {checker.CPU_S:.0f} s of CPU time; simplify it"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from logeion.schemas import PayloadError
-from logeion.schemas.framing import Framed, unframe
+from logeion.schemas.framing import Framed, parse_wire_format
 
 from .. import messages as m
 from ..runtime.cluster.permissions import Permissions
@@ -20,7 +20,7 @@ from .store import LATEST, LEVEL, Store
 SCHEMAS_MAX = 50
 
 
-def subjects(store: Store, question: m.ListSubjects, rights: Permissions) -> object:
+def list_subjects(store: Store, question: m.ListSubjects, rights: Permissions) -> object:
     """A page of the subjects, each with its latest version."""
     names = sorted(
         name
@@ -38,7 +38,7 @@ def subjects(store: Store, question: m.ListSubjects, rights: Permissions) -> obj
     return {"total": len(names), "rows": rows}
 
 
-async def subject(store: Store, checkers: Checkers, question: m.ShowSubject) -> object:
+async def describe_subject(store: Store, checkers: Checkers, question: m.ShowSubject) -> object:
     """One version in lines, and its difference from another version: by default the one before it."""
     name = question.subject
     # A record may name a version that is soft-deleted.
@@ -61,7 +61,7 @@ async def subject(store: Store, checkers: Checkers, question: m.ShowSubject) -> 
     }
 
 
-async def answer(
+async def handle_page_request(
     store: Store, checkers: Checkers, question: m.ListSubjects | m.ShowSubject, rights: Permissions
 ) -> m.RegistryAnswered:
     """The JSON for a page of the console, or the reason why there is none."""
@@ -69,37 +69,39 @@ async def answer(
         return m.RegistryAnswered(status=403, body=f"{rights.principal} may not describe this subject's topic".encode())
     try:
         page = (
-            subjects(store, question, rights)
+            list_subjects(store, question, rights)
             if isinstance(question, m.ListSubjects)
-            else await subject(store, checkers, question)
+            else await describe_subject(store, checkers, question)
         )
     except RegistryError as error:
         return m.RegistryAnswered(status=error.status, body=str(error).encode())
     return m.RegistryAnswered(status=200, body=msgspec.json.encode(page))
 
 
-async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts, rights: Permissions) -> m.PartsDecoded:
+async def decode_keys_and_values(
+    store: Store, checkers: Checkers, question: m.DecodeParts, rights: Permissions
+) -> m.PartsDecoded:
     """The parts whose schemas this node knows and the user may read. Other bytes may only seem to name a schema."""
     by_schema: dict[int | str, dict[int, Framed]] = {}
     for place, (data, header) in enumerate(question.parts):
         try:
-            framed = unframe(data, header)
+            framed = parse_wire_format(data, header)
         except PayloadError:
             continue
-        if store.having(framed.schema_id):
+        if store.versions_by_identity(framed.schema_id):
             by_schema.setdefault(framed.schema_id, {})[place] = framed
     if question.field and len(by_schema) > SCHEMAS_MAX:
         raise RegistryError(Code.TOO_LARGE, f"they name more than {SCHEMAS_MAX} schemas")
     parts = {}
     for schema_id, frames in list(by_schema.items())[: None if question.contains else SCHEMAS_MAX]:
         # The schema may also have been deleted during an earlier job.
-        if not (versions := [each for each in store.having(schema_id) if may_read(rights, each.subject)]):
+        if not (versions := [each for each in store.versions_by_identity(schema_id) if may_read(rights, each.subject)]):
             continue
         version = next(
             (each for each in versions if not each.deleted and each.subject in question.subjects), versions[0]
         )
         try:
-            sources, framed_parts = store.sources(version.content), list(frames.values())
+            sources, framed_parts = store.collect_schema_sources(version.content), list(frames.values())
             job = Decode(sources, framed_parts, question.cut, question.field, question.equals, question.contains)
             results = await checkers.run(job)
         except RegistryError as error:
@@ -111,20 +113,20 @@ async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts, rig
     return m.PartsDecoded(parts=parts)
 
 
-async def encoded(registry: Registry, question: m.EncodePart, rights: Permissions) -> m.PartEncoded:
+async def encode_key_or_value(registry: Registry, question: m.EncodePart, rights: Permissions) -> m.PartEncoded:
     """The right comes first, so that a refusal does not tell whether the subject exists."""
     if not may_read(rights, question.subject):
         return m.PartEncoded(status=403, problem=f"{rights.principal} may not describe this subject's topic")
 
-    async def job(store: Store) -> Encode | None:
+    async def make_encode_job(store: Store) -> Encode | None:
         # No error, so that the node's copy answers while there is no writer: most topics have no schema.
         if not store.versions(question.subject):
             return None
         version = store.version(question.subject, LATEST)
-        return Encode(store.sources(version.content), version.id, question.text, question.message)
+        return Encode(store.collect_schema_sources(version.content), version.id, question.text, question.message)
 
     try:
-        if (encode := await registry.replica.read(job)) is None:
+        if (encode := await registry.replica.read(make_encode_job)) is None:
             return m.PartEncoded(status=404, problem="there is no such subject")
         return m.PartEncoded(status=200, data=await registry.checkers.run(encode))
     except RegistryError as error:

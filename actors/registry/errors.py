@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import IntEnum
 
-from logeion.schemas.errors import shortened
+from logeion.schemas.errors import shorten_text
 from logeion.wire.errors import LogeionError
 
 
@@ -91,12 +91,12 @@ class RegistryError(LogeionError):
     def status(self) -> int:
         return int(str(self.code.value)[:3])
 
-    def phrased(self, names: Mapping[str, str]) -> str:
+    def format_message(self, names: Mapping[str, str]) -> str:
         """The message for the REST API. ``names`` are the variable segments of the request's path."""
         if self.verbatim or self.code not in _PHRASES:
             return str(self)
-        identity = shortened(names.get("id") or names.get("guid", ""))
-        subject, version = shortened(names.get("subject", ""), 1_000), shortened(names.get("version", ""))
+        identity = shorten_text(names.get("id") or names.get("guid", ""))
+        subject, version = shorten_text(names.get("subject", ""), 1_000), shorten_text(names.get("version", ""))
         phrase = _PHRASES[self.code].format(subject=subject, version=version, identity=identity and f"{identity} ")
         if self.status == 404:  # these phrases say all, and tests compare them in full
             return phrase

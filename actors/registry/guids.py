@@ -15,28 +15,30 @@ _RULE = ("name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuc
 _DEFAULTS = {"kind": "TRANSFORM", "mode": "WRITEREAD"}
 
 
-def hashed_extras(metadata: dict[str, Any] | None, rule_set: dict[str, Any] | None) -> bytes:
+def encode_extras_for_hash(metadata: dict[str, Any] | None, rule_set: dict[str, Any] | None) -> bytes:
     """An empty table counts, and None does not. Any JSON is taken, because nothing has checked these tables."""
     parts = []
     if metadata is not None:
-        parts += ["\1", *(_flat(metadata.get(name)) for name in _METADATA)]
+        parts += ["\1", *(_flatten_json(metadata.get(name)) for name in _METADATA)]
     if rule_set is not None:
         lists = [rules for rules in map(rule_set.get, _RULE_LISTS) if isinstance(rules, list)]
-        parts += ["\1", *(_rule(rule) for rules in lists for rule in rules if isinstance(rule, dict))]
+        parts += ["\1", *(_flatten_rule(rule) for rules in lists for rule in rules if isinstance(rule, dict))]
     return "".join(parts).encode()
 
 
-def _rule(rule: dict[str, Any]) -> str:
-    return "".join(_flat(rule.get(name) or _DEFAULTS.get(name)) for name in _RULE) + "\1" * bool(rule.get("disabled"))
+def _flatten_rule(rule: dict[str, Any]) -> str:
+    return "".join(_flatten_json(rule.get(name) or _DEFAULTS.get(name)) for name in _RULE) + "\1" * bool(
+        rule.get("disabled")
+    )
 
 
-def _flat(value: Any) -> str:
+def _flatten_json(value: Any) -> str:
     if isinstance(value, dict):
-        return "".join(name + _flat(value[name]) for name in sorted(value, key=_javas_order))
+        return "".join(name + _flatten_json(value[name]) for name in sorted(value, key=_java_sort_key))
     if isinstance(value, list):
-        return "".join(sorted(set(map(_flat, value)), key=_javas_order))
+        return "".join(sorted(set(map(_flatten_json, value)), key=_java_sort_key))
     return (value or "") if isinstance(value, str | None) else msgspec.json.encode(value).decode()
 
 
-def _javas_order(text: str) -> bytes:
+def _java_sort_key(text: str) -> bytes:
     return text.encode("utf-16-be")

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 
 from logeion.console.contains import has_text
 from logeion.console.fields import has_field
-from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaError, incompatibilities, parse
+from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaError, find_incompatibilities, parse
 from logeion.schemas.framing import Framed
 from logeion.schemas.json_input import json_encoder
 from logeion.schemas.limits import check_size
-from logeion.schemas.showing import difference, lines_of
+from logeion.schemas.showing import diff_lines, format_schema_lines
 
 from ..messages import SchemaSource
 
@@ -36,17 +36,17 @@ class _Parsed:
         self._known: dict[object, Schema] = {}
         self._size = 0
 
-    def of(self, sources: list[SchemaSource], *, stored: bool = True) -> Schema:
+    def get_or_parse(self, sources: list[SchemaSource], *, stored: bool = True) -> Schema:
         """``stored`` False holds the last source to the rules for new schemas."""
         if self._size > PARSED_SIZE_MAX:
             self._known, self._size = {}, 0
         schemas: list[Schema] = []
         for source in sources:
             references = {name: schemas[place] for name, place in source.references}
-            schemas.append(self._one(source, references, stored or source is not sources[-1]))
+            schemas.append(self._parse_source(source, references, stored or source is not sources[-1]))
         return schemas[-1]
 
-    def _one(self, source: SchemaSource, references: dict[str, Schema], stored: bool) -> Schema:
+    def _parse_source(self, source: SchemaSource, references: dict[str, Schema], stored: bool) -> Schema:
         rest = (source.type, *references.items())
         schema = self._known.get((source.text, stored, rest))
         if schema is None:
@@ -91,14 +91,16 @@ class Print:
 
     def run(self) -> Printed:
         try:
-            schema, flaw = parsed.of(self.sources, stored=self.stored), ""
+            schema, flaw = parsed.get_or_parse(self.sources, stored=self.stored), ""
         except InvalidSchemaError as error:
-            schema, flaw = parsed.of(self.sources), str(error)
+            schema, flaw = parsed.get_or_parse(self.sources), str(error)
         if self.client_normalizes and not schema.is_descriptor:
             schema = schema.with_maps_last()
         check_size(schema.text)
-        fingerprint = Fingerprint(*(tuple(set(map(digest, texts))) for texts in schema.spellings(self.normalize)))
-        return Printed(schema.normalized() if self.normalize else schema.text, fingerprint, flaw)
+        fingerprint = Fingerprint(
+            *(tuple(set(map(digest, texts))) for texts in schema.equivalent_texts(self.normalize))
+        )
+        return Printed(schema.normalized_text() if self.normalize else schema.text, fingerprint, flaw)
 
 
 @dataclass
@@ -108,7 +110,7 @@ class Serialize:
     sources: list[SchemaSource]
 
     def run(self) -> str:
-        return parsed.of(self.sources).serialized()
+        return parsed.get_or_parse(self.sources).serialized_text()
 
 
 @dataclass
@@ -122,12 +124,12 @@ class Compare:
     old: list[SchemaSource]
 
     def run(self) -> list[str]:
-        new = parsed.of(self.new)
+        new = parsed.get_or_parse(self.new)
         try:
-            old = parsed.of(self.old)
+            old = parsed.get_or_parse(self.old)
         except InvalidSchemaError as error:
             return [f"Version {self.number} cannot be parsed: {error}. Delete that version, or set the level NONE."]
-        return list(map(str, incompatibilities(self.level, new, [(self.number, old)], lenient=self.lenient)))
+        return list(map(str, find_incompatibilities(self.level, new, [(self.number, old)], lenient=self.lenient)))
 
 
 @dataclass
@@ -138,8 +140,8 @@ class Lay:
     old: tuple[str, str] | None
 
     def run(self) -> tuple[list[str], list[str]]:
-        lines = lines_of(*self.new)
-        return lines, [] if self.old is None else difference(lines_of(*self.old), lines)
+        lines = format_schema_lines(*self.new)
+        return lines, [] if self.old is None else diff_lines(format_schema_lines(*self.old), lines)
 
 
 @dataclass
@@ -157,17 +159,17 @@ class Decode:
     contains: str = ""
 
     def run(self) -> list[tuple[str, str]]:
-        schema, results = parsed.of(self.sources), []
+        schema, results = parsed.get_or_parse(self.sources), []
         for framed in self.frames:
             try:
-                payload, indexes = framed.payload(schema.format, schema.paths)
+                payload, indexes = framed.payload_and_indexes(schema.format, schema.index_paths)
                 text = json.dumps(schema.decode(payload, indexes), ensure_ascii=False)
                 if self.field and not has_field(text.encode(errors="replace"), self.field, self.equals):
                     text = ""
                 if self.contains and not has_text(text.encode(errors="backslashreplace"), self.contains):
                     text = ""
                 text = text[: self.cut + 1].encode(errors="backslashreplace").decode()
-                results.append((text, schema.doubt(payload, indexes)))
+                results.append((text, schema.ambiguity_warning(payload, indexes)))
             except PayloadError as error:
                 results.append(("", str(error)))
         return results
@@ -183,10 +185,10 @@ class Encode:
     message: str
 
     def run(self) -> bytes | None:
-        schema = parsed.of(self.sources)
+        schema = parsed.get_or_parse(self.sources)
         if self.message and schema.format != "PROTOBUF":
             raise SchemaError(f"only Protobuf has messages, and this schema is {schema.format}")
-        indexes = cast("ProtobufSchema", schema).indexes_of(self.message) if self.message else (0,)
+        indexes = cast("ProtobufSchema", schema).message_indexes_of(self.message) if self.message else (0,)
         try:
             data = json_encoder(schema, self.schema_id, indexes)(self.text.encode())
         except ValueError as error:

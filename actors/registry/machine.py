@@ -26,7 +26,7 @@ from .records import (
     Key,
     Record,
     Version,
-    canonical,
+    canonical_json,
 )
 from .store import IMPORT, LATEST, LEVEL, POLICY, READWRITE, Store
 
@@ -41,14 +41,14 @@ class Decision(NamedTuple):
     result: Any
 
 
-def decide(store: Store, change: Change, size_max: int) -> Decision:
+def decide_change(store: Store, change: Change, size_max: int) -> Decision:
     """Raises ``RegistryError``. ``size_max`` limits the store's memory."""
     if (
         isinstance(change, changes.SetConfig | changes.SetMode)
         and change.subject
         and change.subject not in store.subjects
     ):
-        _check_room(store, ENTRY_SIZE, size_max)
+        _check_size_limit(store, ENTRY_SIZE, size_max)
     match change:
         case changes.Register():
             return _register(store, change, size_max)
@@ -61,14 +61,14 @@ def decide(store: Store, change: Change, size_max: int) -> Decision:
         case changes.SetConfig():
             _check_writable(store, change.subject)
             fields = {"subject": change.subject, **store.configs.get(change.subject, {}), **change.fields}
-            return Decision([Key(CONFIG, change.subject).record(fields)], None)
+            return Decision([Key(CONFIG, change.subject).to_record(fields)], None)
         case changes.DeleteConfig():
             _check_writable(store, change.subject)
-            return _reset(store, Key(CONFIG, change.subject), store.configs, store.config(change.subject))
+            return _delete_setting(store, Key(CONFIG, change.subject), store.configs, store.config(change.subject))
         case changes.SetMode():
             return _set_mode(store, change)
         case changes.DeleteMode():
-            return _reset(store, Key(MODE, change.subject), store.modes, {"mode": store.mode(change.subject)})
+            return _delete_setting(store, Key(MODE, change.subject), store.modes, {"mode": store.mode(change.subject)})
         case _:
             assert_never(change)
 
@@ -76,31 +76,31 @@ def decide(store: Store, change: Change, size_max: int) -> Decision:
 # Registering
 
 
-def compared(store: Store, subject: str) -> list[Version]:
+def versions_to_check(store: Store, subject: str) -> list[Version]:
     """The versions with which the subject's next version must be compatible, newest first."""
     return list(versions_to_compare(store.config(subject)[LEVEL], store.versions(subject)))[::-1]
 
 
-def basis(store: Store, subject: str, content: Content) -> Basis:
+def compatibility_basis(store: Store, subject: str, content: Content) -> Basis:
     """Raises ``RegistryError`` if a reference leads to no live version."""
     config = store.config(subject)
-    referred = [store.referred(reference, deleted=False).id for reference in content.references]
+    referred = [store.resolve_reference(reference, deleted=False).id for reference in content.references]
     return Basis(
-        str(config[LEVEL]), str(config.get(POLICY, "")), [old.id for old in compared(store, subject)], referred
+        str(config[LEVEL]), str(config.get(POLICY, "")), [old.id for old in versions_to_check(store, subject)], referred
     )
 
 
-def inherited(store: Store, subject: str) -> tuple[bytes, bytes]:
+def inherited_metadata_and_rules(store: Store, subject: str) -> tuple[bytes, bytes]:
     """The metadata and the rules for a next version that brings none: those of the latest version."""
     versions = store.versions(subject)
-    metadata, rules = versions[-1].content.extras if versions else (b"", b"")
+    metadata, rules = versions[-1].content.metadata_and_rules if versions else (b"", b"")
     table = msgspec.json.decode(metadata or b"{}")
     if isinstance(table.get("properties"), dict):
         table["properties"].pop("confluent:version", None)  # the number of that version
-    return canonical(table), rules
+    return canonical_json(table), rules
 
 
-def check_registering(store: Store, subject: str) -> None:
+def check_may_register(store: Store, subject: str) -> None:
     """Raises ``RegistryError`` unless the mode lets the registry choose an id."""
     _check_writable(store, subject)
     if store.mode(subject) == IMPORT:
@@ -113,26 +113,31 @@ def check_registering(store: Store, subject: str) -> None:
 def _register(store: Store, change: changes.Register, size_max: int) -> Decision:
     subject, content = change.subject, change.content
     if (known := store.find(subject, content)) is not None:
-        return _registered(known, [])
-    check_registering(store, subject)
-    if basis(store, subject, content) != change.basis or change.inherited not in (None, inherited(store, subject)):
+        return _registration_decision(known, [])
+    check_may_register(store, subject)
+    if compatibility_basis(store, subject, content) != change.basis or change.inherited not in (
+        None,
+        inherited_metadata_and_rules(store, subject),
+    ):
         raise RegistryError(Code.OUTDATED, f"subject {subject!r} has changed")
-    number = _next_number(store, subject)
+    number = _next_version_number(store, subject)
     if change.version not in (0, number):
         raise RegistryError(
             Code.BAD_SCHEMA, f"the next version of subject {subject!r} is {number}; only the mode IMPORT takes another"
         )
-    if same := store.having(content):
+    if same := store.versions_by_identity(content):
         first = min(same, key=lambda version: version.id)
-        return _add(store, Version(subject, number, first.id, first.guid, content), size_max)
-    return _add(store, Version(subject, number, store.highest_id + 1, _new_guid(store, content), content), size_max)
+        return _add_version(store, Version(subject, number, first.id, first.guid, content), size_max)
+    return _add_version(
+        store, Version(subject, number, store.highest_id + 1, _new_guid(store, content), content), size_max
+    )
 
 
 def _import(store: Store, change: changes.Import, size_max: int) -> Decision:
     subject, content = change.subject, change.content
     if any(reference.version == LATEST for reference in content.references):
         raise RegistryError(Code.BAD_SCHEMA, "each reference of an imported schema needs the number of its version")
-    same_id = store.having(change.id)
+    same_id = store.versions_by_identity(change.id)
     if any(other.content != content for other in same_id):
         raise RegistryError(
             Code.NOT_PERMITTED,
@@ -140,39 +145,41 @@ def _import(store: Store, change: changes.Import, size_max: int) -> Decision:
         )
     for known in same_id:
         if known.subject == subject and change.version in (0, known.number) and not known.deleted:
-            return _registered(known, [])
+            return _registration_decision(known, [])
     if store.mode(subject) != IMPORT:
         raise RegistryError(
             Code.NOT_PERMITTED,
             f"Subject {subject} is not in import mode, but in {store.mode(subject)}: only IMPORT takes an id",
         )
-    number = change.version or _next_number(store, subject)
+    number = change.version or _next_version_number(store, subject)
     before = store.subjects.get(subject, {}).get(number)
     if before is not None and before.id != change.id:
         raise RegistryError(Code.NOT_PERMITTED, f"{before} exists, with the id {before.id}")
     guid = same_id[0].guid if same_id else change.guid or _new_guid(store, content)
-    return _add(store, Version(subject, number, change.id, guid, content), size_max)
+    return _add_version(store, Version(subject, number, change.id, guid, content), size_max)
 
 
 def _new_guid(store: Store, content: Content) -> str:
     guid = content.guid()
-    return content.own_guid() if any(other.content != content for other in store.having(guid)) else guid
+    return (
+        content.legacy_guid() if any(other.content != content for other in store.versions_by_identity(guid)) else guid
+    )
 
 
-def _next_number(store: Store, subject: str) -> int:
+def _next_version_number(store: Store, subject: str) -> int:
     return max(store.subjects.get(subject, ()), default=0) + 1
 
 
-def _add(store: Store, version: Version, size_max: int) -> Decision:
+def _add_version(store: Store, version: Version, size_max: int) -> Decision:
     if max(version.id, version.number) > ID_MAX:
         raise RegistryError(Code.NOT_PERMITTED, f"no id and no version may be above {ID_MAX}")
-    if any(other.content != version.content for other in store.having(version.guid)):
+    if any(other.content != version.content for other in store.versions_by_identity(version.guid)):
         raise RegistryError(Code.BAD_SCHEMA, f"another schema has the GUID {version.guid}: change this schema's text")
-    _check_room(store, version.size, size_max)
-    return _registered(version, [version.record()])
+    _check_size_limit(store, version.size, size_max)
+    return _registration_decision(version, [version.to_record()])
 
 
-def _check_room(store: Store, size: int, size_max: int) -> None:
+def _check_size_limit(store: Store, size: int, size_max: int) -> None:
     if store.size + ENTRY_SIZE * (len(store.configs) + len(store.modes)) + size > size_max:
         raise RegistryError(
             Code.TOO_LARGE,
@@ -180,7 +187,7 @@ def _check_room(store: Store, size: int, size_max: int) -> None:
         )
 
 
-def _registered(version: Version, records: list[Record]) -> Decision:
+def _registration_decision(version: Version, records: list[Record]) -> Decision:
     return Decision(records, {"version": version.number, "id": version.id, "guid": version.guid})
 
 
@@ -198,16 +205,16 @@ def _delete_version(store: Store, change: changes.DeleteVersion) -> Decision:
     if version.deleted:
         raise RegistryError(Code.VERSION_DELETED, f"{version} is soft-deleted; ?permanent=true removes it for good")
     _check_unreferenced(store, [version])
-    records = [msgspec.structs.replace(version, deleted=True).record()]
+    records = [msgspec.structs.replace(version, deleted=True).to_record()]
     if store.versions(subject) == [version]:
-        records += _without_settings(store, subject)
+        records += _settings_tombstones(store, subject)
     return Decision(records, version.number)
 
 
 def _delete_subject(store: Store, change: changes.DeleteSubject) -> Decision:
     subject, key = change.subject, Key(DELETE_SUBJECT, change.subject)
     _check_writable(store, subject)
-    every, live = store.existing(subject, deleted=True), store.versions(subject)
+    every, live = store.require_versions(subject, deleted=True), store.versions(subject)
     if change.permanent and live:
         raise RegistryError(
             Code.SUBJECT_NOT_DELETED, f"subject {subject!r} needs a soft delete before the permanent one"
@@ -220,18 +227,18 @@ def _delete_subject(store: Store, change: changes.DeleteSubject) -> Decision:
         )
     _check_unreferenced(store, live)
     # Compaction keeps only the last record with this key. So that record must also cover the earlier deletes.
-    records = [key.record({"subject": subject, "version": every[-1].number}), *_without_settings(store, subject)]
+    records = [key.to_record({"subject": subject, "version": every[-1].number}), *_settings_tombstones(store, subject)]
     return Decision(records, [version.number for version in live])
 
 
 def _purge(store: Store, versions: list[Version]) -> list[Record]:
     _check_unreferenced(store, versions)
-    return note_highest_id(store) + [record for version in versions for record in store.tombstones(version.key)]
+    return highest_id_records(store) + [record for version in versions for record in store.tombstones(version.key)]
 
 
-def note_highest_id(store: Store) -> list[Record]:
+def highest_id_records(store: Store) -> list[Record]:
     """The record that keeps all ids so far from being given again, if the log lacks that record."""
-    return [HIGHEST_ID.record({"id": store.highest_id})] if store.highest_id > store.noted_id else []
+    return [HIGHEST_ID.to_record({"id": store.highest_id})] if store.highest_id > store.noted_id else []
 
 
 def _check_unreferenced(store: Store, versions: list[Version]) -> None:
@@ -247,7 +254,7 @@ def _check_unreferenced(store: Store, versions: list[Version]) -> None:
             )
 
 
-def _without_settings(store: Store, subject: str) -> list[Record]:
+def _settings_tombstones(store: Store, subject: str) -> list[Record]:
     """A subject's config and mode end with its last live version."""
     keys = [Key(keytype, subject) for keytype, own in ((CONFIG, store.configs), (MODE, store.modes)) if subject in own]
     return [record for key in keys for record in store.tombstones(key)]
@@ -270,10 +277,10 @@ def _set_mode(store: Store, change: changes.SetMode) -> Decision:
             Code.NOT_PERMITTED,
             "Cannot import since found existing subjects: with live versions, the mode IMPORT needs ?force=true",
         )
-    return Decision([Key(MODE, subject).record({"subject": subject, "mode": change.mode})], None)
+    return Decision([Key(MODE, subject).to_record({"subject": subject, "mode": change.mode})], None)
 
 
-def _reset(store: Store, key: Key, own: dict[str | None, Any], before: object) -> Decision:
+def _delete_setting(store: Store, key: Key, own: dict[str | None, Any], before: object) -> Decision:
     if key.subject is not None and key.subject not in own:
         raise RegistryError(Code.NO_SUBJECT, f"subject {key.subject!r} has no {key.keytype.lower()} of its own")
     return Decision(store.tombstones(key), before)

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from .guids import hashed_extras
+from .guids import encode_extras_for_hash
 
 AVRO = "AVRO"
 SCHEMA, CONFIG, MODE = "SCHEMA", "CONFIG", "MODE"
@@ -39,7 +39,7 @@ class Key(msgspec.Struct, frozen=True, gc=False):
             )
         return msgspec.json.encode({"keytype": self.keytype, "subject": self.subject, "magic": 0})
 
-    def record(self, value: object) -> Record:
+    def to_record(self, value: object) -> Record:
         return self.encode(), msgspec.json.encode(value)
 
 
@@ -66,14 +66,16 @@ class Content(msgspec.Struct, frozen=True, gc=False, cache_hash=True):
 
     def guid(self) -> str:
         """The GUID that Confluent's registry gives. Contents that differ only in metadata or rules may share it."""
-        return self.guid_with(hashed_extras(*(msgspec.json.decode(part or b"null") for part in self.extras)))
+        return self.guid_with(
+            encode_extras_for_hash(*(msgspec.json.decode(part or b"null") for part in self.metadata_and_rules))
+        )
 
-    def own_guid(self) -> str:
+    def legacy_guid(self) -> str:
         """The GUID that earlier releases gave."""
         return self.guid_with(self.metadata + self.rules)
 
     @property
-    def extras(self) -> tuple[bytes, bytes]:
+    def metadata_and_rules(self) -> tuple[bytes, bytes]:
         return self.metadata, self.rules
 
     def guid_with(self, extras: bytes) -> str:
@@ -84,7 +86,7 @@ class Content(msgspec.Struct, frozen=True, gc=False, cache_hash=True):
         digest.update(extras)
         return str(uuid.UUID(bytes=digest.digest()))
 
-    def fields(self) -> dict[str, Any]:
+    def json_fields(self) -> dict[str, Any]:
         """The fields of this content in a record, and in an answer of the REST API."""
         optional = {
             "references": self.references,
@@ -95,7 +97,7 @@ class Content(msgspec.Struct, frozen=True, gc=False, cache_hash=True):
         return {"schemaType": self.type, **present, "schema": self.text}
 
 
-def canonical(table: dict[str, Any] | None) -> bytes:
+def canonical_json(table: dict[str, Any] | None) -> bytes:
     """Metadata or rules as JSON, with sorted names and without empty parts."""
     parts = table and {name: part for name, part in table.items() if part}
     return msgspec.json.encode(parts, order="sorted") if parts else b""
@@ -114,8 +116,12 @@ class SchemaFields(msgspec.Struct, rename="camel"):
     version: int | None = None
     deleted: bool | None = None
 
-    def content(self) -> Content:
-        references, metadata, rules = self.references or (), canonical(self.metadata), canonical(self.rule_set)
+    def to_content(self) -> Content:
+        references, metadata, rules = (
+            self.references or (),
+            canonical_json(self.metadata),
+            canonical_json(self.rule_set),
+        )
         return Content(self.schema_type or AVRO, self.schema, references, metadata, rules)
 
 
@@ -145,10 +151,10 @@ class Version(msgspec.Struct, eq=False, gc=False):
     def key(self) -> Key:
         return Key(SCHEMA, self.subject, self.number)
 
-    def fields(self) -> dict[str, Any]:
+    def json_fields(self) -> dict[str, Any]:
         """The fields of this version in a record, and in an answer of the REST API."""
         head = {"subject": self.subject, "version": self.number, "id": self.id, "guid": self.guid}
-        return {**head, **self.content.fields(), "deleted": self.deleted}
+        return {**head, **self.content.json_fields(), "deleted": self.deleted}
 
-    def record(self) -> Record:
-        return self.key.record(self.fields())
+    def to_record(self) -> Record:
+        return self.key.to_record(self.json_fields())

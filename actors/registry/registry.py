@@ -38,7 +38,7 @@ class Asked(NamedTuple):
     has_metadata: bool
     has_rules: bool
 
-    def extras(self, metadata: bytes, rules: bytes) -> tuple[bytes, bytes]:
+    def effective_metadata_and_rules(self, metadata: bytes, rules: bytes) -> tuple[bytes, bytes]:
         """The request's metadata and rules, with these in the place of what it has left out."""
         return self.content.metadata if self.has_metadata else metadata, self.content.rules if self.has_rules else rules
 
@@ -59,15 +59,15 @@ class Registry:
 
     # Finding
 
-    async def find(
+    async def find_version(
         self, store: Store, subject: str, asked: Asked, *, deleted: bool = False, may_add: bool = False
     ) -> Version:
         """The subject's version that differs from this schema in spelling at most.
 
         Another registry may have printed that version. So both texts are printed again, and their digests compared.
         """
-        versions = store.existing(subject, deleted=deleted)
-        content = _resolved(store, asked.content)
+        versions = store.require_versions(subject, deleted=deleted)
+        content = _resolve_latest_references(store, asked.content)
         has_entries = content.type == "PROTOBUF" and "map_entry" in content.text
         exact = store.find(subject, content, deleted=deleted)
         if exact is not None and not (has_entries and asked.normalize):
@@ -75,17 +75,19 @@ class Registry:
         alike = [
             version
             for version in reversed(versions)
-            if _may_spell(content, version.content) and asked.extras(*version.content.extras) == version.content.extras
+            if _may_be_same_schema(content, version.content)
+            and asked.effective_metadata_and_rules(*version.content.metadata_and_rules)
+            == version.content.metadata_and_rules
         ]
         if alike:
-            deadline, normalize = Deadline(CHECKS_S), _normalizes(store, subject, asked.normalize)
-            job = Print(store.sources(content), normalize, asked.normalize)
+            deadline, normalize = Deadline(CHECKS_S), _should_normalize(store, subject, asked.normalize)
+            job = Print(store.collect_schema_sources(content), normalize, asked.normalize)
             wanted = await self._fingerprint(hashlib.sha256(msgspec.msgpack.encode(job)).digest(), lambda: job)
             # A version that this registry has printed is found early, and without a checker for the other versions.
             alike.sort(
                 key=lambda version: (
                     version.deleted,
-                    version.content.extras != content.extras,
+                    version.content.metadata_and_rules != content.metadata_and_rules,
                     digest(version.content.text) not in wanted.seeks,
                 )
             )
@@ -93,8 +95,8 @@ class Registry:
             kept = [version for version in alike if not may_add or version is not versions[-1]]
             for digests, among in ((wanted.seeks, alike), (wanted.accepts, kept)):
                 for version in among if digests else ():
-                    _check_time(deadline)
-                    if set(digests).intersection(await self._offers(store, version, normalize)):
+                    _check_deadline(deadline)
+                    if set(digests).intersection(await self._version_digests(store, version, normalize)):
                         if among is kept:
                             self._warn_of_positions(version)
                         return version
@@ -113,10 +115,12 @@ class Registry:
                 version,
             )
 
-    async def _offers(self, store: Store, version: Version, normalize: bool) -> tuple[bytes, ...]:
+    async def _version_digests(self, store: Store, version: Version, normalize: bool) -> tuple[bytes, ...]:
         key = version.id, version.guid, normalize
         try:
-            found = await self._fingerprint(key, lambda: Print(store.sources(version.content), normalize, stored=True))
+            found = await self._fingerprint(
+                key, lambda: Print(store.collect_schema_sources(version.content), normalize, stored=True)
+            )
         except RegistryError as error:
             # An imported version need not be valid.
             if error.code not in (Code.BAD_SCHEMA, Code.TOO_LARGE):
@@ -132,13 +136,13 @@ class Registry:
             self._fingerprints[key] = printed.fingerprint
         return self._fingerprints[key]
 
-    async def serialized(self, store: Store, version: Version) -> str:
+    async def serialize_schema(self, store: Store, version: Version) -> str:
         """The version's text for ``?format=serialized``."""
         if version.content.type != "PROTOBUF":
             return version.content.text
         text = self._serialized.get((version.id, version.guid))
         if text is None:
-            text = await self.checkers.run(Serialize(store.sources(version.content)))
+            text = await self.checkers.run(Serialize(store.collect_schema_sources(version.content)))
             if self._serialized_size > SERIALIZED_SIZE_MAX:
                 self._serialized, self._serialized_size = {}, 0
             self._serialized[version.id, version.guid] = text
@@ -147,14 +151,21 @@ class Registry:
 
     # Checking
 
-    async def check(self, store: Store, subject: str, content: Content, versions: list[Version]) -> list[str]:
+    async def check_compatibility(
+        self, store: Store, subject: str, content: Content, versions: list[Version]
+    ) -> list[str]:
         """Why this content may not follow these versions, by the subject's level. The newest version is the first."""
-        content, config = await self._printed(store, subject, content, False), store.config(subject)
-        return await self._reasons(store, config, content, versions, Deadline(CHECKS_S))
+        content, config = await self._canonicalize_content(store, subject, content, False), store.config(subject)
+        return await self._find_incompatibilities(store, config, content, versions, Deadline(CHECKS_S))
 
-    async def _printed(self, store: Store, subject: str, content: Content, client_normalizes: bool) -> Content:
-        content, normalize = _resolved(store, content), _normalizes(store, subject, client_normalizes)
-        printed = await self.checkers.run(Print(store.sources(content), normalize, client_normalizes))
+    async def _canonicalize_content(
+        self, store: Store, subject: str, content: Content, client_normalizes: bool
+    ) -> Content:
+        content, normalize = (
+            _resolve_latest_references(store, content),
+            _should_normalize(store, subject, client_normalizes),
+        )
+        printed = await self.checkers.run(Print(store.collect_schema_sources(content), normalize, client_normalizes))
         if printed.flaw and not (content.type == AVRO and store.config(subject).get(VALIDATE) is False):
             raise RegistryError(Code.BAD_SCHEMA, printed.flaw)
         if not normalize:
@@ -162,13 +173,17 @@ class Registry:
         references = tuple(sorted(content.references, key=lambda reference: reference.name))
         return replace(content, text=printed.text, references=references)
 
-    async def _reasons(
+    async def _find_incompatibilities(
         self, store: Store, config: dict[str, Any], content: Content, versions: list[Version], deadline: Deadline
     ) -> list[str]:
-        compare = partial(Compare, config[LEVEL], config.get(POLICY) == "LENIENT", store.sources(content))
+        compare = partial(
+            Compare, config[LEVEL], config.get(POLICY) == "LENIENT", store.collect_schema_sources(content)
+        )
         for version in versions:
-            _check_time(deadline)
-            if reasons := await self.checkers.run(compare(version.number, store.sources(version.content))):
+            _check_deadline(deadline)
+            if reasons := await self.checkers.run(
+                compare(version.number, store.collect_schema_sources(version.content))
+            ):
                 return reasons
         return []
 
@@ -178,51 +193,53 @@ class Registry:
         """The subject's version with this content, which is added if there is none. ``number`` is 0, or the next."""
         try:
             return await self.replica.read(
-                lambda store: self.find(store, subject, asked, may_add=store.mode(subject) == READWRITE)
+                lambda store: self.find_version(store, subject, asked, may_add=store.mode(subject) == READWRITE)
             )
         except RegistryError as error:
             if error.code not in (Code.NO_SUBJECT, Code.NO_SCHEMA):
                 raise
-        machine.check_registering(self.replica.store, subject)
-        content = await self._printed(self.replica.store, subject, asked.content, asked.normalize)
+        machine.check_may_register(self.replica.store, subject)
+        content = await self._canonicalize_content(self.replica.store, subject, asked.content, asked.normalize)
         deadline = Deadline(CHECKS_S)
         async with self._turns.setdefault(subject, asyncio.Lock()):
             while True:
-                _check_time(deadline)
+                _check_deadline(deadline)
                 try:
-                    return await self._add(subject, asked._replace(content=content), number, deadline)
+                    return await self._add_version(subject, asked._replace(content=content), number, deadline)
                 except RegistryError as refusal:
                     if refusal.code != Code.OUTDATED:
                         raise
                 await self.replica.refresh()
 
-    async def _add(self, subject: str, asked: Asked, number: int, deadline: Deadline) -> Version:
+    async def _add_version(self, subject: str, asked: Asked, number: int, deadline: Deadline) -> Version:
         store = self.replica.store
-        inherited = machine.inherited(store, subject)
-        metadata, rules = asked.extras(*inherited)
+        inherited = machine.inherited_metadata_and_rules(store, subject)
+        metadata, rules = asked.effective_metadata_and_rules(*inherited)
         content = replace(asked.content, metadata=metadata, rules=rules)
         if (known := store.find(subject, content)) is not None:
             return known
-        basis, config = machine.basis(store, subject, content), store.config(subject)
-        if reasons := await self._reasons(store, config, content, machine.compared(store, subject), deadline):
+        basis, config = machine.compatibility_basis(store, subject, content), store.config(subject)
+        if reasons := await self._find_incompatibilities(
+            store, config, content, machine.versions_to_check(store, subject), deadline
+        ):
             head = f"its level is {basis.level}."
             raise RegistryError(Code.INCOMPATIBLE, " ".join([head, *reasons]))
-        return await self.write(changes.Register(subject, content, basis, number, inherited))
+        return await self.write_version(changes.Register(subject, content, basis, number, inherited))
 
-    async def write(self, change: changes.Register | changes.Import) -> Version:
+    async def write_version(self, change: changes.Register | changes.Import) -> Version:
         """The version that the writer has added, or found."""
-        result = await self.replica.change(change)
+        result = await self.replica.submit_change(change)
         return Version(change.subject, result["version"], result["id"], result["guid"], change.content)
 
 
-def _normalizes(store: Store, subject: str, asked: bool) -> bool:
+def _should_normalize(store: Store, subject: str, asked: bool) -> bool:
     return asked or store.config(subject).get(NORMALIZE) is True
 
 
-def _resolved(store: Store, content: Content) -> Content:
+def _resolve_latest_references(store: Store, content: Content) -> Content:
     """The content with a number in place of each reference to a latest version."""
     references = [
-        replace(reference, version=store.referred(reference, deleted=False).number)
+        replace(reference, version=store.resolve_reference(reference, deleted=False).number)
         if reference.version == LATEST
         else reference
         for reference in content.references
@@ -230,14 +247,14 @@ def _resolved(store: Store, content: Content) -> Content:
     return replace(content, references=tuple(references))
 
 
-def _may_spell(asked: Content, stored: Content) -> bool:
+def _may_be_same_schema(asked: Content, stored: Content) -> bool:
     """An Avro schema without references may have their types written out."""
     written_out = asked.type == AVRO and not asked.references
     return asked.type == stored.type and (written_out or set(asked.references) == set(stored.references))
 
 
-def _check_time(deadline: Deadline) -> None:
-    if not deadline.left:
+def _check_deadline(deadline: Deadline) -> None:
+    if not deadline.remaining_s:
         raise RegistryError(
             Code.TIMED_OUT,
             f"the subject's versions were not compared within {CHECKS_S:.0f} s; try again, or delete old versions",

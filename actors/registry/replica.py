@@ -16,15 +16,15 @@ from logeion.wire.copies import MARK
 from .. import messages as m
 from ..backoff import Backoff
 from ..component import Component
-from ..gateway.core.requests import Deadline, ask_through, until_applied
+from ..gateway.core.requests import Deadline, call_controller_with_retry, wait_until_applied
 from ..lanes.lane import LaneError, RefusedError
 from ..rules.schemas_topic import SCHEMAS_TOPIC
 from ..runtime.cluster.cluster_view import ClusterView
 from ..runtime.cluster.leader_lanes import Route
 from .changes import Change
 from .errors import Code, RegistryError
-from .machine import decide
-from .sessions import Follower, RegistrySession, Writer, not_done
+from .machine import decide_change
+from .sessions import Follower, RegistrySession, Writer, retriable_refusal
 from .store import Store
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -70,7 +70,7 @@ class Replica(Component):
 
     # Sessions
 
-    def follow(self) -> None:
+    def on_metadata_changed(self) -> None:
         """The metadata has changed: begin a new session if the leader epoch has, or if a copy is promoted."""
         topic = self._cluster.image.topic(SCHEMAS_TOPIC)
         state = topic and self._cluster.image.partition(topic.topic_id, 0)
@@ -85,15 +85,15 @@ class Replica(Component):
             self._task.cancel()
         self._route, self._task, self._session = route, None, None
         if route is not None:
-            self._task = self.spawn(self._keep_session(route))
+            self._task = self.spawn(self._run_session_with_retries(route))
 
-    async def _keep_session(self, route: Route) -> None:
+    async def _run_session_with_retries(self, route: Route) -> None:
         cluster, backoff = self._cluster, Backoff(AGAIN_S, AGAIN_MAX_S)
         while True:
-            pause_s = backoff.next()
+            pause_s = backoff.next_delay_s()
             session = Writer(cluster, route) if route.leader == cluster.node else Follower(cluster, route)
             try:
-                await session.run(self._announcer(session))
+                await session.run(self._make_loaded_callback(session))
             except (OSError, LaneError, errors.LogeionError) as error:
                 trouble = str(error) or "no answer in time"
                 if pause_s == AGAIN_MAX_S and trouble != self._trouble:
@@ -102,45 +102,49 @@ class Replica(Component):
                     self._trouble = trouble
                 if self._session is session:
                     backoff.reset()
-                    self._session, pause_s = None, backoff.next()
+                    self._session, pause_s = None, backoff.next_delay_s()
             finally:
                 # Requests that wait for this session's records give up.
-                cluster.changed()
+                cluster.notify_changed()
             await asyncio.sleep(pause_s)
 
-    def _announcer(self, session: RegistrySession) -> Callable[[], None]:
+    def _make_loaded_callback(self, session: RegistrySession) -> Callable[[], None]:
         began = self.loop.time()
 
-        def loaded() -> None:
+        def on_loaded() -> None:
             store = session.store
             self._session, self.store, self._is_whole = session, store, True
             took = self.loop.time() - began
             log.info("read %d subjects in %.2f s; node %d writes", len(store.subjects), took, session.route.leader)
             if store.skipped:
                 log.warning("%d records of %s are unreadable or of other contexts", store.skipped, SCHEMAS_TOPIC)
-            self._cluster.changed()
+            self._cluster.notify_changed()
 
-        return loaded
+        return on_loaded
 
-    def writer(self, topic_id: str, epoch: int) -> Writer:
+    def require_writer(self, topic_id: str, epoch: int) -> Writer:
         """This node's writer, for the request of another registry. Raises ``RefusedError``."""
         session = self._session
         if not isinstance(session, Writer) or (session.route.topic_id, session.route.epoch) != (topic_id, epoch):
-            raise not_done(f"the registry of node {self._cluster.node} is not ready to write in leader epoch {epoch}")
+            raise retriable_refusal(
+                f"the registry of node {self._cluster.node} is not ready to write in leader epoch {epoch}"
+            )
         return session
 
-    async def _current(self, deadline: Deadline) -> RegistrySession | None:
+    async def _wait_for_session(self, deadline: Deadline) -> RegistrySession | None:
         """The session of the newest leader epoch; None if there is no topic. Raises ``RegistryError``.
 
         A node that is cut off may follow a writer that was replaced. So the quorum confirms the metadata first.
         """
         cluster = self._cluster
-        if not await cluster.confirmation.confirm(deadline.left, began=cluster.loop.time()):
-            raise _no_writer("the metadata quorum has no leader")
+        if not await cluster.confirmation.confirm(deadline.remaining_s, began=cluster.loop.time()):
+            raise _no_writer_error("the metadata quorum has no leader")
         # A loop, because the session may have ended again before this task goes on.
         while self._route is not None and self._session is None:
-            if not await cluster.wait_until(lambda: self._route is None or self._session is not None, deadline.left):
-                raise _no_writer(self._trouble)
+            if not await cluster.wait_until(
+                lambda: self._route is None or self._session is not None, deadline.remaining_s
+            ):
+                raise _no_writer_error(self._trouble)
         return self._session
 
     # Reading
@@ -148,13 +152,13 @@ class Replica(Component):
     async def refresh(self, timeout_s: float = WRITER_S) -> None:
         """Wait until ``store`` has every change that any node has answered so far. Raises ``RegistryError``."""
         deadline = Deadline(timeout_s)
-        while (session := await self._current(deadline)) is not None:
+        while (session := await self._wait_for_session(deadline)) is not None:
             with contextlib.suppress(RefusedError, TimeoutError):
-                async with asyncio.timeout(deadline.left):
-                    reply = await session.ask(b"")
-                if not reply.error_code and await session.reach(reply.end, deadline.left):
+                async with asyncio.timeout(deadline.remaining_s):
+                    reply = await session.submit_change(b"")
+                if not reply.error_code and await session.wait_for_offset(reply.end, deadline.remaining_s):
                     break
-            await self._pause(deadline, f"the writer on node {session.route.leader} does not answer")
+            await self._wait_before_retry(deadline, f"the writer on node {session.route.leader} does not answer")
         self._missed = False
 
     async def read(self, look_up: Callable[[Store], Awaitable[T]]) -> T:
@@ -187,46 +191,48 @@ class Replica(Component):
 
     # Writing
 
-    async def change(self, change: Change) -> Any:
+    async def submit_change(self, change: Change) -> Any:
         """The writer's answer. Raises ``RegistryError``."""
         deadline, data = Deadline(WRITER_S), msgspec.msgpack.encode(change)
         while True:
-            session = await self._current(deadline)
+            session = await self._wait_for_session(deadline)
             if session is None:
                 # A change that would be refused must not create the topic.
-                decide(Store(), change, self._cluster.config.registry.max_size)
+                decide_change(Store(), change, self._cluster.config.registry.max_size)
                 await self._create_topic(deadline)
                 continue
             try:
-                reply = await session.ask(data)
+                reply = await session.submit_change(data)
             except RefusedError as error:
-                await self._pause(deadline, error.reason)
+                await self._wait_before_retry(deadline, error.reason)
                 continue
             if not reply.error_code:
                 # The client's next read must show this change.
                 self._missed = False
                 return msgspec.json.decode(reply.result)
             again = reply.error_code == Code.NO_WRITER or (reply.error_code == Code.TIMED_OUT and change.repeatable)
-            if not again or deadline.left < AGAIN_S:
+            if not again or deadline.remaining_s < AGAIN_S:
                 raise RegistryError(Code(reply.error_code), reply.reason)
             await asyncio.sleep(AGAIN_S)
 
-    async def _pause(self, deadline: Deadline, cause: str) -> None:
-        if deadline.left < AGAIN_S:
-            raise _no_writer(cause)
+    async def _wait_before_retry(self, deadline: Deadline, cause: str) -> None:
+        if deadline.remaining_s < AGAIN_S:
+            raise _no_writer_error(cause)
         await asyncio.sleep(AGAIN_S)
 
     async def _create_topic(self, deadline: Deadline) -> None:
         """Only the first change creates the topic. Until then a backup or another registry's log can take the name."""
         wanted = m.TopicToCreate(name=SCHEMAS_TOPIC, partitions=1, replication_factor=-1, configs=CONFIGS)
         try:
-            reply, _ = await ask_through(self._cluster, m.CreateTopics(topics=[wanted]), m.TopicsChanged, deadline)
+            reply, _ = await call_controller_with_retry(
+                self._cluster, m.CreateTopics(topics=[wanted]), m.TopicsChanged, deadline
+            )
             if (result := reply.results[0]).code not in (0, errors.TopicAlreadyExistsError.code):
                 raise errors.for_code(result.code)(result.reason)
-            await until_applied(self._cluster, reply.committed, deadline)
+            await wait_until_applied(self._cluster, reply.committed, deadline)
         except errors.KafkaError as error:
             raise RegistryError(Code.STORE, f"{SCHEMAS_TOPIC} cannot be created: {error}") from error
 
 
-def _no_writer(cause: str) -> RegistryError:
+def _no_writer_error(cause: str) -> RegistryError:
     return RegistryError(Code.NO_WRITER, f"the registry has no writer now: {cause}")

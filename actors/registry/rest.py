@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 import msgspec
 
 from logeion.addresses import is_loopback
-from logeion.console.access import Guard, Need, host_in
+from logeion.console.access import Guard, Need, parse_host_header
 from logeion.schemas.limits import SCHEMA_BYTES_MAX
 
 from ..node.http.connections import HttpConnection
@@ -51,16 +51,18 @@ class Rest:
         local = all(map(is_loopback, config.registry_bind())) and not config.registry_needs_login()
         advertised = [config.registry.advertise, *(listener.advertise for listener in config.listeners.all())]
         self._guard = (
-            Guard(hosts=frozenset(map(host_in, filter(None, advertised + config.http.hosts)))) if local else None
+            Guard(hosts=frozenset(map(parse_host_header, filter(None, advertised + config.http.hosts))))
+            if local
+            else None
         )
 
     async def __call__(self, scope: Event, receive: Receive, send: Send) -> None:
         headers = [(b"content-type", CONTENT_TYPE), (b"x-content-type-options", b"nosniff")]
         call = Call(dict(parse_qsl(scope["query_string"].decode("latin-1"))))
-        status, answer = await _outcome(call, self._answer(call, scope, receive))
+        status, answer = await _status_and_body(call, self._handle_request(call, scope, receive))
         if status == 401 and self._logins.challenge:
             headers.append((b"www-authenticate", self._logins.challenge.encode()))
-        parts = _parts(answer)
+        parts = _encode_chunks(answer)
         part, following = next(parts), next(parts, None)
         if following is None:
             headers.append((b"content-length", b"%d" % len(part)))
@@ -71,28 +73,30 @@ class Rest:
             part, following = following, next(parts, None)
         await send({"type": "http.response.body", "body": part})
 
-    async def _answer(self, call: Call, scope: Event, receive: Receive) -> object:
+    async def _handle_request(self, call: Call, scope: Event, receive: Receive) -> object:
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in scope["headers"]}
-        if self._guard is not None and self._guard.refusal(Need.READ, headers):
-            host = host_in(headers.get("host", ""))
+        if self._guard is not None and self._guard.denial_reason(Need.READ, headers):
+            host = parse_host_header(headers.get("host", ""))
             raise RegistryError(Code.NO_RIGHT, f"the host name {host!r} is not in the node's setting http.hosts")
         host = (scope["client"] or ("",))[0].removeprefix("::ffff:")
-        call.rights = await self._logins.rights(headers.get("authorization", ""), scope["state"]["certificate"], host)
+        call.rights = await self._logins.authenticate(
+            headers.get("authorization", ""), scope["state"]["certificate"], host
+        )
         route = find_route(scope["method"], scope["raw_path"].decode("latin-1"), call)
-        route.admit(call)
+        route.authorize(call)
         if route.method in ("POST", "PUT"):
-            call.body = await _body(headers, receive)
+            call.body = await _read_body(headers, receive)
         return await route.handler(self._registry, call)
 
 
-async def _outcome(call: Call, answer: Awaitable[object]) -> tuple[int, object]:
+async def _status_and_body(call: Call, answer: Awaitable[object]) -> tuple[int, object]:
     try:
         return 200, await answer
     except RegistryError as error:
-        return error.status, {"error_code": error.code.value, "message": error.phrased(call.names)}
+        return error.status, {"error_code": error.code.value, "message": error.format_message(call.names)}
 
 
-async def _body(headers: Mapping[str, str], receive: Receive) -> bytes:
+async def _read_body(headers: Mapping[str, str], receive: Receive) -> bytes:
     # A browser sends these types to another site only with that site's consent.
     if not headers.get("content-type", "").partition(";")[0].strip().lower().endswith(("json", "/octet-stream")):
         raise RegistryError(Code.NOT_JSON, f"send the header Content-Type: {CONTENT_TYPE.decode()}")
@@ -113,7 +117,7 @@ async def _body(headers: Mapping[str, str], receive: Receive) -> bytes:
     return bytes(body)
 
 
-def _parts(answer: object) -> Iterator[bytes]:
+def _encode_chunks(answer: object) -> Iterator[bytes]:
     """The answer's bytes. A list of schemas may be very long, and is never whole in memory."""
     if isinstance(answer, Bare):
         yield answer.text.encode()

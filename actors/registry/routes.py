@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 from logeion.schemas import FORMATS, LEVELS
-from logeion.schemas.errors import shortened
+from logeion.schemas.errors import shorten_text
 from logeion.wire.acls import Operation
 
 from ..runtime.cluster.permissions import ALTER_CONFIGS, DELETE, DESCRIBE, WRITE
@@ -49,53 +49,53 @@ class Route(NamedTuple):
     handler: Handler
     need: Operation | None = None
 
-    def admit(self, call: Call) -> None:
+    def authorize(self, call: Call) -> None:
         """Check the client's right, before the request's body is read."""
         if self.need is not None:
-            call.need(self.need, call.scope)
+            call.require_permission(self.need, call.optional_subject)
 
 
-def reading(look_up: LookUp) -> Handler:
+def make_read_handler(look_up: LookUp) -> Handler:
     """The handler that answers from the newest store."""
     return lambda registry, call: registry.replica.read(partial(look_up, registry, call))
 
 
-def by_identity(look_up: LookUp) -> Handler:
-    """``reading`` for an id or a GUID. Its schema never changes, so a copy that has it need not ask the writer."""
+def make_id_lookup_handler(look_up: LookUp) -> Handler:
+    """``make_read_handler`` for an id or a GUID. Its schema never changes, so a copy that has it need not ask the writer."""
 
     def handler(registry: Registry, call: Call) -> Awaitable[Any]:
         store = registry.replica.store
-        known = any(call.sees(version.subject) for version in store.having(call.identity))
+        known = any(call.may_read_subject(version.subject) for version in store.versions_by_identity(call.id_or_guid))
         return (
             look_up(registry, call, store)
-            if known and not call.flag("fetchMaxId")
-            else reading(look_up)(registry, call)
+            if known and not call.query_flag("fetchMaxId")
+            else make_read_handler(look_up)(registry, call)
         )
 
     return handler
 
 
-async def _text(registry: Registry, call: Call, store: Store, version: Version) -> str:
+async def _format_schema(registry: Registry, call: Call, store: Store, version: Version) -> str:
     serialized = call.query.get("format", "").lower() == "serialized"
-    return await registry.serialized(store, version) if serialized else version.content.text
+    return await registry.serialize_schema(store, version) if serialized else version.content.text
 
 
-async def _shown(registry: Registry, call: Call, store: Store, version: Version) -> dict[str, Any]:
-    return {**version.fields(), "schema": await _text(registry, call, store, version)}
+async def _version_response(registry: Registry, call: Call, store: Store, version: Version) -> dict[str, Any]:
+    return {**version.json_fields(), "schema": await _format_schema(registry, call, store, version)}
 
 
-def _constant(answer: object) -> Handler:
+def _constant_handler(answer: object) -> Handler:
     async def handler(registry: Registry, call: Call) -> object:
         return answer
 
     return handler
 
 
-async def _release(registry: Registry, call: Call) -> object:
+async def _get_server_version(registry: Registry, call: Call) -> object:
     return {"version": metadata.version("logeion"), "commitId": "logeion"}
 
 
-async def _cluster_ids(registry: Registry, call: Call) -> object:
+async def _get_cluster_ids(registry: Registry, call: Call) -> object:
     clusters = {"kafka-cluster": registry.replica.cluster_id, "schema-registry-cluster": "schema-registry"}
     return {"id": "", "scope": {"path": [], "clusters": clusters}}
 
@@ -103,177 +103,196 @@ async def _cluster_ids(registry: Registry, call: Call) -> object:
 # Schemas
 
 
-def _having(call: Call, store: Store) -> list[Version]:
+def _visible_versions_by_id(call: Call, store: Store) -> list[Version]:
     """The versions with the path's id or GUID that the client may read."""
-    if not (versions := store.having(call.identity)):
-        raise RegistryError(Code.NO_SCHEMA, f"there is no schema {shortened(str(call.identity))}")
-    if not (seen := [version for version in versions if call.sees(version.subject)]):
+    if not (versions := store.versions_by_identity(call.id_or_guid)):
+        raise RegistryError(Code.NO_SCHEMA, f"there is no schema {shorten_text(str(call.id_or_guid))}")
+    if not (seen := [version for version in versions if call.may_read_subject(version.subject)]):
         message = f"{call.rights.principal} lacks the DESCRIBE permission on the topics of this schema's subjects"
         raise RegistryError(Code.NO_RIGHT, message)
     return seen
 
 
-async def _schema(registry: Registry, call: Call, store: Store) -> dict[str, Any]:
-    version = _having(call, store)[-1]
-    text = await _text(registry, call, store, version)
-    return {"id": version.id, "guid": version.guid, **version.content.fields(), "schema": text}
+async def _get_schema(registry: Registry, call: Call, store: Store) -> dict[str, Any]:
+    version = _visible_versions_by_id(call, store)[-1]
+    text = await _format_schema(registry, call, store, version)
+    return {"id": version.id, "guid": version.guid, **version.content.json_fields(), "schema": text}
 
 
-async def _schema_by_id(registry: Registry, call: Call, store: Store) -> object:
+async def _get_schema_by_id(registry: Registry, call: Call, store: Store) -> object:
     """With one version that has the schema: if possible one of ``?subject``, and a live one."""
     subject = call.query.get("subject", "").removeprefix(DEFAULT_CONTEXT)
     version = min(
-        _having(call, store), key=lambda each: (each.subject != subject, each.deleted, each.subject, -each.number)
+        _visible_versions_by_id(call, store),
+        key=lambda each: (each.subject != subject, each.deleted, each.subject, -each.number),
     )
-    highest = {"maxId": store.highest_id} if call.flag("fetchMaxId") else {}
-    return {"subject": version.subject, "version": version.number, **await _schema(registry, call, store), **highest}
+    highest = {"maxId": store.highest_id} if call.query_flag("fetchMaxId") else {}
+    return {
+        "subject": version.subject,
+        "version": version.number,
+        **await _get_schema(registry, call, store),
+        **highest,
+    }
 
 
-async def _schema_text(registry: Registry, call: Call, store: Store) -> Bare:
-    return Bare(await _text(registry, call, store, _having(call, store)[-1]))
+async def _get_schema_text(registry: Registry, call: Call, store: Store) -> Bare:
+    return Bare(await _format_schema(registry, call, store, _visible_versions_by_id(call, store)[-1]))
 
 
-def _uses(call: Call, store: Store) -> list[tuple[str, int]]:
-    versions = _having(call, store)
+def _subject_version_pairs(call: Call, store: Store) -> list[tuple[str, int]]:
+    versions = _visible_versions_by_id(call, store)
     return sorted(
-        (version.subject, version.number) for version in versions if call.flag("deleted") or not version.deleted
+        (version.subject, version.number) for version in versions if call.query_flag("deleted") or not version.deleted
     )
 
 
-async def _schema_subjects(registry: Registry, call: Call, store: Store) -> object:
-    return call.page(list(dict.fromkeys(subject for subject, _ in _uses(call, store))))
+async def _list_schema_subjects(registry: Registry, call: Call, store: Store) -> object:
+    return call.paginate(list(dict.fromkeys(subject for subject, _ in _subject_version_pairs(call, store))))
 
 
-async def _schema_versions(registry: Registry, call: Call, store: Store) -> object:
-    return [{"subject": subject, "version": number} for subject, number in call.page(_uses(call, store))]
+async def _list_schema_versions(registry: Registry, call: Call, store: Store) -> object:
+    return [
+        {"subject": subject, "version": number}
+        for subject, number in call.paginate(_subject_version_pairs(call, store))
+    ]
 
 
 def _subject_names(call: Call, store: Store) -> list[str]:
     # ":*:" stands for all contexts.
     prefix = call.query.get("subjectPrefix", "").removeprefix(":*:").removeprefix(DEFAULT_CONTEXT)
-    deleted, only_deleted = call.flag("deleted"), call.flag("deletedOnly")
+    deleted, only_deleted = call.query_flag("deleted"), call.query_flag("deletedOnly")
     found = []
     for subject, versions in store.subjects.items():
-        if subject.startswith(prefix) and call.sees(subject):
+        if subject.startswith(prefix) and call.may_read_subject(subject):
             lives = not all(version.deleted for version in versions.values())
             if not lives if only_deleted else lives or deleted:
                 found.append(subject)
     return sorted(found)
 
 
-async def _schemas(registry: Registry, call: Call, store: Store) -> object:
-    deleted, first = call.flag("deleted"), -1 if call.flag("latestOnly") else 0
+async def _list_schemas(registry: Registry, call: Call, store: Store) -> object:
+    deleted, first = call.query_flag("deleted"), -1 if call.query_flag("latestOnly") else 0
     every = [
         version
         for subject in _subject_names(call, store)
         for version in store.versions(subject, deleted=deleted)[first:]
     ]
-    return [await _shown(registry, call, store, version) for version in call.page(every, SCHEMAS_MAX)]
+    return [await _version_response(registry, call, store, version) for version in call.paginate(every, SCHEMAS_MAX)]
 
 
 # Subjects
 
 
-async def _subjects(registry: Registry, call: Call, store: Store) -> object:
-    return call.page(_subject_names(call, store))
+async def _list_subjects(registry: Registry, call: Call, store: Store) -> object:
+    return call.paginate(_subject_names(call, store))
 
 
-async def _versions(registry: Registry, call: Call, store: Store) -> object:
-    only_deleted = call.flag("deletedOnly")
-    versions = store.existing(call.subject, deleted=only_deleted or call.flag("deleted"))
-    return call.page([version.number for version in versions if version.deleted or not only_deleted])
+async def _list_versions(registry: Registry, call: Call, store: Store) -> object:
+    only_deleted = call.query_flag("deletedOnly")
+    versions = store.require_versions(call.subject, deleted=only_deleted or call.query_flag("deleted"))
+    return call.paginate([version.number for version in versions if version.deleted or not only_deleted])
 
 
-def _named(call: Call, store: Store) -> Version:
-    return store.version(call.subject, call.version, deleted=call.flag("deleted"))
+def _requested_version(call: Call, store: Store) -> Version:
+    return store.version(call.subject, call.version, deleted=call.query_flag("deleted"))
 
 
-async def _version(registry: Registry, call: Call, store: Store) -> object:
-    return await _shown(registry, call, store, _named(call, store))
+async def _get_version(registry: Registry, call: Call, store: Store) -> object:
+    return await _version_response(registry, call, store, _requested_version(call, store))
 
 
-async def _version_text(registry: Registry, call: Call, store: Store) -> Bare:
-    return Bare(await _text(registry, call, store, _named(call, store)))
+async def _get_version_text(registry: Registry, call: Call, store: Store) -> Bare:
+    return Bare(await _format_schema(registry, call, store, _requested_version(call, store)))
 
 
 async def _referenced_by(registry: Registry, call: Call, store: Store) -> object:
     referrers = store.referrers(store.version(call.subject, call.version, deleted=call.version != LATEST))
-    shown = [version for version in referrers if call.flag("deleted") or not version.deleted]
-    return call.page(sorted({version.id for version in shown if call.sees(version.subject)}))
+    shown = [version for version in referrers if call.query_flag("deleted") or not version.deleted]
+    return call.paginate(sorted({version.id for version in shown if call.may_read_subject(version.subject)}))
 
 
-def _asked(call: Call, fields: SchemaFields, content: Content) -> Asked:
-    return Asked(content, call.flag(NORMALIZE), fields.metadata is not None, fields.rule_set is not None)
+def _requested_schema(call: Call, fields: SchemaFields, content: Content) -> Asked:
+    return Asked(content, call.query_flag(NORMALIZE), fields.metadata is not None, fields.rule_set is not None)
 
 
-async def _find(registry: Registry, call: Call, store: Store) -> object:
-    version = await registry.find(store, call.subject, _asked(call, *call.schema()), deleted=call.flag("deleted"))
-    return await _shown(registry, call, store, version)
+async def _look_up_schema(registry: Registry, call: Call, store: Store) -> object:
+    version = await registry.find_version(
+        store, call.subject, _requested_schema(call, *call.parse_schema()), deleted=call.query_flag("deleted")
+    )
+    return await _version_response(registry, call, store, version)
 
 
 async def _register(registry: Registry, call: Call) -> object:
     check_subject(call.subject)
-    fields, content = call.schema()
+    fields, content = call.parse_schema()
     # Clients send 0 or -1 for an id or a version that they leave to the registry.
     schema_id, number = max(fields.id or 0, 0), max(fields.version or 0, 0)
     if max(schema_id, number) > ID_MAX:
         raise RegistryError(Code.BAD_VERSION, f"no id and no version may be above {ID_MAX}")
     if schema_id:
         # Ids are shared by all subjects.
-        call.need(ALTER_CONFIGS, None)
-        version = await registry.write(changes.Import(call.subject, content, schema_id, number, _guid(fields)))
+        call.require_permission(ALTER_CONFIGS, None)
+        version = await registry.write_version(
+            changes.Import(call.subject, content, schema_id, number, _parse_guid(fields))
+        )
     else:
-        version = await registry.register(call.subject, _asked(call, fields, content), number)
-    return await _shown(registry, call, registry.replica.store, version)
+        version = await registry.register(call.subject, _requested_schema(call, fields, content), number)
+    return await _version_response(registry, call, registry.replica.store, version)
 
 
-def _guid(fields: SchemaFields) -> str:
+def _parse_guid(fields: SchemaFields) -> str:
     try:
         return str(uuid.UUID(fields.guid)) if fields.guid else ""
     except ValueError:
         raise RegistryError(Code.BAD_SCHEMA, "the guid is no UUID") from None
 
 
-async def _compatibility(registry: Registry, call: Call) -> object:
-    _, content = call.schema()
+async def _check_compatibility(registry: Registry, call: Call) -> object:
+    _, content = call.parse_schema()
     # A verdict must not come from an old copy.
     await registry.replica.refresh()
     store = registry.replica.store
     if "version" not in call.names:
-        versions = machine.compared(store, call.subject)
+        versions = machine.versions_to_check(store, call.subject)
     else:
-        versions = store.versions(call.subject)[-1:] if call.version == LATEST else [_named(call, store)]
-    reasons = await registry.check(store, call.subject, content, versions)
-    return {"is_compatible": not reasons, **({"messages": reasons} if call.flag("verbose") else {})}
+        versions = store.versions(call.subject)[-1:] if call.version == LATEST else [_requested_version(call, store)]
+    reasons = await registry.check_compatibility(store, call.subject, content, versions)
+    return {"is_compatible": not reasons, **({"messages": reasons} if call.query_flag("verbose") else {})}
 
 
 async def _delete_subject(registry: Registry, call: Call) -> object:
-    return await registry.replica.change(changes.DeleteSubject(call.subject, call.flag("permanent")))
+    return await registry.replica.submit_change(changes.DeleteSubject(call.subject, call.query_flag("permanent")))
 
 
 async def _delete_version(registry: Registry, call: Call) -> object:
-    return await registry.replica.change(changes.DeleteVersion(call.subject, call.version, call.flag("permanent")))
+    return await registry.replica.submit_change(
+        changes.DeleteVersion(call.subject, call.version, call.query_flag("permanent"))
+    )
 
 
 # Configs and modes
 
 
-def _check_own(call: Call, own: dict[str | None, Any], code: Code, what: str) -> None:
-    if call.scope is not None and call.scope not in own and not call.flag("defaultToGlobal"):
-        raise RegistryError(code, f"subject '{shortened(call.subject)}' has no {what} of its own")
+def _require_subject_setting(call: Call, own: dict[str | None, Any], code: Code, what: str) -> None:
+    if (
+        call.optional_subject is not None
+        and call.optional_subject not in own
+        and not call.query_flag("defaultToGlobal")
+    ):
+        raise RegistryError(code, f"subject '{shorten_text(call.subject)}' has no {what} of its own")
 
 
-async def _config(registry: Registry, call: Call, store: Store) -> object:
-    _check_own(call, store.configs, Code.NO_CONFIG, "config")
-    return store.config(call.scope)
+async def _get_config(registry: Registry, call: Call, store: Store) -> object:
+    _require_subject_setting(call, store.configs, Code.NO_CONFIG, "config")
+    return store.config(call.optional_subject)
 
 
-async def _mode(registry: Registry, call: Call, store: Store) -> object:
-    _check_own(call, store.modes, Code.NO_MODE, "mode")
-    return {"mode": store.mode(call.scope)}
+async def _get_mode(registry: Registry, call: Call, store: Store) -> object:
+    _require_subject_setting(call, store.modes, Code.NO_MODE, "mode")
+    return {"mode": store.mode(call.optional_subject)}
 
 
-def _choice(name: str, value: object, choices: tuple[object, ...], code: Code) -> object:
+def _validate_choice(name: str, value: object, choices: tuple[object, ...], code: Code) -> object:
     chosen = value.upper() if isinstance(value, str) else value
     if chosen not in choices or type(chosen) is not type(choices[0]):
         if name == "compatibility":
@@ -283,73 +302,81 @@ def _choice(name: str, value: object, choices: tuple[object, ...], code: Code) -
     return chosen
 
 
-def _new_scope(call: Call) -> str | None:
-    if call.scope is not None:
-        check_subject(call.scope)
-    return call.scope
+def _validate_optional_subject(call: Call) -> str | None:
+    if call.optional_subject is not None:
+        check_subject(call.optional_subject)
+    return call.optional_subject
 
 
 async def _set_config(registry: Registry, call: Call) -> object:
-    given = {name: value for name, value in call.json(dict[str, Any], Code.BAD_LEVEL).items() if value is not None}
+    given = {
+        name: value for name, value in call.parse_json(dict[str, Any], Code.BAD_LEVEL).items() if value is not None
+    }
     # A client may send back what it has read, where the level has its other name.
     if LEVEL in given:
         given = {"compatibility": given.pop(LEVEL), **given}
     if unknown := [name for name, value in given.items() if name not in CHOICES and value]:
-        message = f"a config has the fields {', '.join(CHOICES)}, but not '{shortened(unknown[0])}'"
+        message = f"a config has the fields {', '.join(CHOICES)}, but not '{shorten_text(unknown[0])}'"
         raise RegistryError(Code.BAD_LEVEL, message)
-    chosen = {name: _choice(name, given[name], CHOICES[name], Code.BAD_LEVEL) for name in CHOICES if name in given}
+    chosen = {
+        name: _validate_choice(name, given[name], CHOICES[name], Code.BAD_LEVEL) for name in CHOICES if name in given
+    }
     fields = {LEVEL if name == "compatibility" else name: value for name, value in chosen.items()}
-    await registry.replica.change(changes.SetConfig(_new_scope(call), fields))
+    await registry.replica.submit_change(changes.SetConfig(_validate_optional_subject(call), fields))
     return chosen
 
 
 async def _set_mode(registry: Registry, call: Call) -> object:
-    mode = str(_choice("mode", call.json(dict[str, Any], Code.BAD_MODE).get("mode"), MODES, Code.BAD_MODE))
-    await registry.replica.change(changes.SetMode(_new_scope(call), mode, call.flag("force")))
+    mode = str(
+        _validate_choice("mode", call.parse_json(dict[str, Any], Code.BAD_MODE).get("mode"), MODES, Code.BAD_MODE)
+    )
+    await registry.replica.submit_change(
+        changes.SetMode(_validate_optional_subject(call), mode, call.query_flag("force"))
+    )
     return {"mode": mode}
 
 
 async def _delete_config(registry: Registry, call: Call) -> object:
-    return await registry.replica.change(changes.DeleteConfig(call.scope))
+    return await registry.replica.submit_change(changes.DeleteConfig(call.optional_subject))
 
 
 async def _delete_mode(registry: Registry, call: Call) -> object:
-    return await registry.replica.change(changes.DeleteMode(call.scope))
+    return await registry.replica.submit_change(changes.DeleteMode(call.optional_subject))
 
 
 ROUTES = (
-    Route("GET", "", _constant({})),
-    Route("GET", "v1/metadata/id", _cluster_ids),
-    Route("GET", "v1/metadata/version", _release),
-    Route("GET", "contexts", _constant(["."])),
-    Route("GET", "schemas", reading(_schemas)),
-    Route("GET", "schemas/types", _constant(list(FORMATS))),
-    Route("GET", "schemas/guids/{guid}", by_identity(_schema)),
-    Route("GET", "schemas/ids/{id}", by_identity(_schema_by_id)),
-    Route("GET", "schemas/ids/{id}/schema", by_identity(_schema_text)),
-    Route("GET", "schemas/ids/{id}/subjects", reading(_schema_subjects)),
-    Route("GET", "schemas/ids/{id}/versions", reading(_schema_versions)),
-    Route("GET", "subjects", reading(_subjects)),
-    Route("POST", "subjects/{subject}", reading(_find), DESCRIBE),
+    Route("GET", "", _constant_handler({})),
+    Route("GET", "v1/metadata/id", _get_cluster_ids),
+    Route("GET", "v1/metadata/version", _get_server_version),
+    Route("GET", "contexts", _constant_handler(["."])),
+    Route("GET", "schemas", make_read_handler(_list_schemas)),
+    Route("GET", "schemas/types", _constant_handler(list(FORMATS))),
+    Route("GET", "schemas/guids/{guid}", make_id_lookup_handler(_get_schema)),
+    Route("GET", "schemas/ids/{id}", make_id_lookup_handler(_get_schema_by_id)),
+    Route("GET", "schemas/ids/{id}/schema", make_id_lookup_handler(_get_schema_text)),
+    Route("GET", "schemas/ids/{id}/subjects", make_read_handler(_list_schema_subjects)),
+    Route("GET", "schemas/ids/{id}/versions", make_read_handler(_list_schema_versions)),
+    Route("GET", "subjects", make_read_handler(_list_subjects)),
+    Route("POST", "subjects/{subject}", make_read_handler(_look_up_schema), DESCRIBE),
     Route("DELETE", "subjects/{subject}", _delete_subject, DELETE),
-    Route("GET", "subjects/{subject}/versions", reading(_versions), DESCRIBE),
+    Route("GET", "subjects/{subject}/versions", make_read_handler(_list_versions), DESCRIBE),
     Route("POST", "subjects/{subject}/versions", _register, WRITE),
-    Route("GET", "subjects/{subject}/versions/{version}", reading(_version), DESCRIBE),
+    Route("GET", "subjects/{subject}/versions/{version}", make_read_handler(_get_version), DESCRIBE),
     Route("DELETE", "subjects/{subject}/versions/{version}", _delete_version, DELETE),
-    Route("GET", "subjects/{subject}/versions/{version}/schema", reading(_version_text), DESCRIBE),
-    Route("GET", "subjects/{subject}/versions/{version}/referencedby", reading(_referenced_by), DESCRIBE),
-    Route("POST", "compatibility/subjects/{subject}/versions", _compatibility, DESCRIBE),
-    Route("POST", "compatibility/subjects/{subject}/versions/{version}", _compatibility, DESCRIBE),
-    Route("GET", "config", reading(_config)),
+    Route("GET", "subjects/{subject}/versions/{version}/schema", make_read_handler(_get_version_text), DESCRIBE),
+    Route("GET", "subjects/{subject}/versions/{version}/referencedby", make_read_handler(_referenced_by), DESCRIBE),
+    Route("POST", "compatibility/subjects/{subject}/versions", _check_compatibility, DESCRIBE),
+    Route("POST", "compatibility/subjects/{subject}/versions/{version}", _check_compatibility, DESCRIBE),
+    Route("GET", "config", make_read_handler(_get_config)),
     Route("PUT", "config", _set_config, ALTER_CONFIGS),
     Route("DELETE", "config", _delete_config, ALTER_CONFIGS),
-    Route("GET", "config/{subject}", reading(_config), DESCRIBE),
+    Route("GET", "config/{subject}", make_read_handler(_get_config), DESCRIBE),
     Route("PUT", "config/{subject}", _set_config, ALTER_CONFIGS),
     Route("DELETE", "config/{subject}", _delete_config, ALTER_CONFIGS),
-    Route("GET", "mode", reading(_mode)),
+    Route("GET", "mode", make_read_handler(_get_mode)),
     Route("PUT", "mode", _set_mode, ALTER_CONFIGS),
     Route("DELETE", "mode", _delete_mode, ALTER_CONFIGS),
-    Route("GET", "mode/{subject}", reading(_mode), DESCRIBE),
+    Route("GET", "mode/{subject}", make_read_handler(_get_mode), DESCRIBE),
     Route("PUT", "mode/{subject}", _set_mode, ALTER_CONFIGS),
     Route("DELETE", "mode/{subject}", _delete_mode, ALTER_CONFIGS),
 )

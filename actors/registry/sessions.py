@@ -24,21 +24,21 @@ from logeion.wire import errors
 from logeion.wire.batch import iter_headers
 from logeion.wire.copies import MARK, RESTORE
 from logeion.wire.records import Record as LogRecord
-from logeion.wire.records import batch_records, build_batch
+from logeion.wire.records import build_batch, decode_batch_records
 
 from .. import messages as m
-from ..gateway.core.lane_errors import checked
+from ..gateway.core.lane_errors import check_reply_type
 from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError
-from ..lanes.lookups import to_node
+from ..lanes.lookups import verify_peer_node
 from ..rules.schemas_topic import SCHEMAS_TOPIC
 from ..runtime.cluster.cluster_view import ClusterView
 from ..runtime.cluster.leader_lanes import Route, dial_leader
 from ..runtime.loop.pacer import Line
-from ..storage.state_log import append_of
+from ..storage.state_log import build_append_request
 from ..storage.tail import BATCH_BYTES_MAX, STATE_S, WATCH_S, Tail
 from .changes import Change
 from .errors import Code, RegistryError
-from .machine import decide, note_highest_id
+from .machine import decide_change, highest_id_records
 from .records import Record
 from .store import Store
 
@@ -53,12 +53,12 @@ DIAL_S = 5.0
 _change: msgspec.msgpack.Decoder[Change] = msgspec.msgpack.Decoder(Change)
 
 
-def not_done(reason: object) -> RefusedError:
+def retriable_refusal(reason: object) -> RefusedError:
     """The error that says that a change was not made, and may be sent again."""
     return RefusedError(errors.NotLeaderOrFollowerError.code, str(reason))
 
 
-def _in_doubt(reason: object) -> m.SchemasChanged:
+def _unknown_outcome_response(reason: object) -> m.SchemasChanged:
     text = f"it is not known whether the change was made ({reason}): look before you send it again"
     return m.SchemasChanged(end=0, error_code=Code.TIMED_OUT.value, reason=text)
 
@@ -79,17 +79,17 @@ class RegistrySession(ABC):
         """Load the log, and follow it until an error is raised."""
 
     @abstractmethod
-    async def ask(self, change: bytes) -> m.SchemasChanged:
+    async def submit_change(self, change: bytes) -> m.SchemasChanged:
         """What ``ChangeSchemas`` answers. Raises ``RefusedError`` if nothing was done."""
 
-    async def reach(self, end: int, timeout_s: float) -> bool:
+    async def wait_for_offset(self, end: int, timeout_s: float) -> bool:
         """Wait for the records below ``end``. False if they take too long, or if the session ends."""
         await self.cluster.wait_until(lambda: self.offset >= end or self.lane.closed, timeout_s)
         return self.offset >= end
 
     def _advance(self, offset: int) -> None:
         self.offset = offset
-        self.cluster.changed()
+        self.cluster.notify_changed()
 
 
 class Follower(RegistrySession):
@@ -103,7 +103,7 @@ class Follower(RegistrySession):
         try:
             async with asyncio.timeout(DIAL_S):
                 lane = await cluster.system.dial_host(broker.cluster_host, broker.cluster_port, m.REGISTRY)
-            self.lane: Lane = to_node(broker.node, lane)
+            self.lane: Lane = verify_peer_node(broker.node, lane)
         except (OSError, LaneError) as error:
             raise LaneClosed(
                 f"node {route.leader} leads {SCHEMAS_TOPIC}, but its registry does not answer ({error}); "
@@ -111,17 +111,17 @@ class Follower(RegistrySession):
             ) from error
         with contextlib.closing(self.lane):
             question = m.ChangeSchemas(topic_id=route.topic_id, epoch=route.epoch)
-            end = checked(await self.lane.request(question, timeout_s=ANSWER_S), m.SchemasChanged).end
+            end = check_reply_type(await self.lane.request(question, timeout_s=ANSWER_S), m.SchemasChanged).end
             while self.offset < end:
-                await self._read()
+                await self._fetch_and_apply_page()
             on_loaded()
             while True:
-                await self._read()
+                await self._fetch_and_apply_page()
 
-    async def _read(self) -> None:
+    async def _fetch_and_apply_page(self) -> None:
         loop, route = self.cluster.loop, self.route
         question, asked = m.ReadSchemas(topic_id=route.topic_id, epoch=route.epoch, offset=self.offset), loop.time()
-        page = checked(await self.lane.request(question, timeout_s=ANSWER_S), m.SchemasRead)
+        page = check_reply_type(await self.lane.request(question, timeout_s=ANSWER_S), m.SchemasRead)
         if loop.time() > asked + ANSWER_S:
             # This process was suspended. The tombstones of that time may be gone from the log.
             raise LaneTimeout("the writer's answer is too old")
@@ -129,16 +129,16 @@ class Follower(RegistrySession):
             self.store.apply(key, value)
         self._advance(page.next_offset)
 
-    async def ask(self, change: bytes) -> m.SchemasChanged:
+    async def submit_change(self, change: bytes) -> m.SchemasChanged:
         if self.lane.closed:
-            raise not_done("the lane to the writer is closed")
+            raise retriable_refusal("the lane to the writer is closed")
         question = m.ChangeSchemas(topic_id=self.route.topic_id, epoch=self.route.epoch, change=change)
         try:
-            return checked(await self.lane.request(question, timeout_s=ANSWER_S), m.SchemasChanged)
+            return check_reply_type(await self.lane.request(question, timeout_s=ANSWER_S), m.SchemasChanged)
         except RefusedError:
             raise
         except LaneError as error:
-            return _in_doubt(error)
+            return _unknown_outcome_response(error)
 
 
 class Writer(RegistrySession):
@@ -161,8 +161,8 @@ class Writer(RegistrySession):
             lane, epoch=epoch, view=self._view, line=line, on_record=self.store.apply, suspicion=cluster.suspicion
         )
         with contextlib.closing(lane), contextlib.closing(line), contextlib.closing(tail):
-            opened = checked(await lane.request(self._opening, timeout_s=ANSWER_S), m.WriterOpened)
-            await tail.reach(opened.end, WATCH_S)
+            opened = check_reply_type(await lane.request(self._opening, timeout_s=ANSWER_S), m.WriterOpened)
+            await tail.read_until_offset(opened.end, WATCH_S)
             self._advance(tail.read_to)
             await self._keep_highest_id(tail)
             on_loaded()
@@ -174,49 +174,51 @@ class Writer(RegistrySession):
 
     async def _keep_highest_id(self, tail: Tail) -> None:
         """Another registry may have deleted the schema with the highest id. Compaction would then free that id."""
-        if not self.store.having(self.store.highest_id) and (records := note_highest_id(self.store)):
+        if not self.store.versions_by_identity(self.store.highest_id) and (records := highest_id_records(self.store)):
             # After a refusal nothing is written, and the next session tries again.
             with contextlib.suppress(RegistryError):
                 await self._append(records)
                 await tail.catch_up()
                 self._advance(tail.read_to)
 
-    async def ask(self, change: bytes) -> m.SchemasChanged:
+    async def submit_change(self, change: bytes) -> m.SchemasChanged:
         if not change:
             return m.SchemasChanged(end=self.offset)
         async with self._one_change:
             try:
                 self._check_topic()
             except RegistryError as error:
-                return self._refusal(error)
+                return self._error_response(error)
             await self._catch_up()
             try:
-                records, result = decide(self.store, _change.decode(change), self.cluster.config.registry.max_size)
-                if records and not await self.reach(await self._append(records), ANSWER_S):
+                records, result = decide_change(
+                    self.store, _change.decode(change), self.cluster.config.registry.max_size
+                )
+                if records and not await self.wait_for_offset(await self._append(records), ANSWER_S):
                     raise LaneTimeout("the records cannot be read back")
             except msgspec.DecodeError as error:
-                raise not_done(f"the writer's release does not know this change: {error}") from error
+                raise retriable_refusal(f"the writer's release does not know this change: {error}") from error
             except RegistryError as error:
-                return self._refusal(error)
+                return self._error_response(error)
             except LaneError as error:
                 self.lane.close(f"an append is in doubt: {error}")
-                return _in_doubt(error)
+                return _unknown_outcome_response(error)
             return m.SchemasChanged(end=self.offset, result=msgspec.json.encode(result))
 
-    def _refusal(self, error: RegistryError) -> m.SchemasChanged:
+    def _error_response(self, error: RegistryError) -> m.SchemasChanged:
         return m.SchemasChanged(end=self.offset, error_code=error.code.value, reason=str(error))
 
     async def _catch_up(self) -> None:
         """Read what a restore has written as an ordinary producer. Raises ``RefusedError``."""
         try:
-            end = (await self._state()).high_watermark
+            end = (await self._fetch_log_state()).high_watermark
         except LaneError as error:
-            raise not_done(error) from error
-        if not await self.reach(end, STATE_S) or self.lane.closed:
-            raise not_done(f"the writer has not read {SCHEMAS_TOPIC} to its end")
+            raise retriable_refusal(error) from error
+        if not await self.wait_for_offset(end, STATE_S) or self.lane.closed:
+            raise retriable_refusal(f"the writer has not read {SCHEMAS_TOPIC} to its end")
 
-    async def _state(self) -> m.Advanced:
-        return checked(
+    async def _fetch_log_state(self) -> m.Advanced:
+        return check_reply_type(
             await self.lane.request(m.Watch(epoch=self.route.epoch, offset=-1), timeout_s=STATE_S), m.Advanced
         )
 
@@ -228,7 +230,7 @@ class Writer(RegistrySession):
             raise RegistryError(
                 Code.NOT_PERMITTED, f"{SCHEMAS_TOPIC} is a copy: the registry is read-only until {until}"
             )
-        now_ms, append = self.cluster.system.now_ms(), append_of(self._opening)
+        now_ms, append = self.cluster.system.now_ms(), build_append_request(self._opening)
         batch = [
             LogRecord(offset=at, timestamp=now_ms, key=key, value=value) for at, (key, value) in enumerate(records)
         ]
@@ -240,7 +242,7 @@ class Writer(RegistrySession):
             if error.code == errors.NotEnoughReplicasError.code:
                 raise RegistryError(Code.NO_WRITER, f"{SCHEMAS_TOPIC} refuses the change: {error}") from error
             raise
-        return checked(reply, m.Appended).base_offset + len(records)
+        return check_reply_type(reply, m.Appended).base_offset + len(records)
 
     def _check_topic(self) -> None:
         """A client may have created the topic by asking for it, with a retention that would delete schemas."""
@@ -256,10 +258,10 @@ class Writer(RegistrySession):
                 f"{SCHEMAS_TOPIC} has cleanup.policy={policy}, which would delete schemas: set cleanup.policy=compact",
             )
 
-    async def page(self, offset: int) -> m.SchemasRead:
+    async def read_page(self, offset: int) -> m.SchemasRead:
         """What ``ReadSchemas`` answers. Raises ``LaneError`` and the errors of ``LogView.slice``."""
-        await self.reach(offset + 1, HOLD_S)
-        state = await self._state()
+        await self.wait_for_offset(offset + 1, HOLD_S)
+        state = await self._fetch_log_state()
         if self.lane.closed:
             raise LaneClosed("the writer has lost its partition")
         offset, start = max(offset, state.log_start), state.log_start
@@ -273,16 +275,16 @@ class Writer(RegistrySession):
             data = memoryview(found.read())
         finally:
             found.release()
-        return _page_of(data, offset)
+        return _decode_page(data, offset)
 
 
-def _page_of(batches: memoryview, offset: int) -> m.SchemasRead:
+def _decode_page(batches: memoryview, offset: int) -> m.SchemasRead:
     """The records from this offset on. Compressed batches may hold more than fits into one message."""
     records: list[Record] = []
     size = 0
     for at, header in iter_headers(batches):
         batch = batches[at : at + header.size]
-        for record in () if header.is_control else batch_records(batch, header, max_bytes=BATCH_BYTES_MAX):
+        for record in () if header.is_control else decode_batch_records(batch, header, max_bytes=BATCH_BYTES_MAX):
             if record.offset >= offset and record.key is not None:
                 if size > DECOMPRESSED_BYTES:
                     return m.SchemasRead(records=records, next_offset=record.offset)

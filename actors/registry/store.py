@@ -16,7 +16,7 @@ from logeion.schemas.limits import REFERENCES_MAX
 
 from ..messages import SchemaSource
 from .errors import Code, RegistryError
-from .guids import hashed_extras
+from .guids import encode_extras_for_hash
 from .records import (
     CLEAR_SUBJECT,
     CONFIG,
@@ -127,10 +127,10 @@ class Store:
             fields = _schema.decode(value)
             if fields.id is None:
                 raise ValueError("the schema has no id")
-            content = fields.content()
+            content = fields.to_content()
             # Many subjects may have one content, which then takes its memory once.
             content = same[0].content if (same := self._index.get(content)) else content
-            guid = fields.guid or content.guid_with(hashed_extras(fields.metadata, fields.rule_set))
+            guid = fields.guid or content.guid_with(encode_extras_for_hash(fields.metadata, fields.rule_set))
             new = Version(key.subject, key.version, fields.id, guid, content, bool(fields.deleted))
         if (old := self.subjects.get(key.subject, {}).get(key.version)) is not None:
             self._remove(old)
@@ -139,7 +139,7 @@ class Store:
 
     def _add(self, version: Version) -> None:
         self.subjects.setdefault(version.subject, {})[version.number] = version
-        for entry in _entries(version):
+        for entry in _index_keys(version):
             self._index.setdefault(entry, []).append(version)
         self.highest_id = max(self.highest_id, version.id)
         self.size += version.size
@@ -148,7 +148,7 @@ class Store:
         del self.subjects[version.subject][version.number]
         if not self.subjects[version.subject]:
             del self.subjects[version.subject]
-        for entry in _entries(version):
+        for entry in _index_keys(version):
             self._index[entry].remove(version)
             if not self._index[entry]:
                 del self._index[entry]
@@ -160,7 +160,7 @@ class Store:
 
     # Look-ups
 
-    def having(self, identity: int | str | Content) -> list[Version]:
+    def versions_by_identity(self, identity: int | str | Content) -> list[Version]:
         """The versions with this id, GUID or content, also soft-deleted ones."""
         return self._index.get(identity) or self._index.get((_FORMER, identity), [])
 
@@ -173,7 +173,7 @@ class Store:
         every = self.subjects.get(subject, {}).values()
         return sorted((version for version in every if deleted or not version.deleted), key=_number)
 
-    def existing(self, subject: str, *, deleted: bool = False) -> list[Version]:
+    def require_versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
         """``versions``, of a subject that must have some."""
         if not (versions := self.versions(subject, deleted=deleted)):
             raise RegistryError(Code.NO_SUBJECT, f"there is no subject {subject!r}")
@@ -184,7 +184,7 @@ class Store:
         found = self.subjects.get(subject, {}).get(number)
         if found is not None and (deleted or not found.deleted):
             return found
-        versions = self.existing(subject, deleted=deleted)
+        versions = self.require_versions(subject, deleted=deleted)
         if number != LATEST:
             raise RegistryError(Code.NO_VERSION, f"subject {subject!r} has no version {number}")
         return versions[-1]
@@ -193,7 +193,7 @@ class Store:
         """The subject's version with this very content. A live version is preferred, and then a newer one."""
         found = [
             version
-            for version in self.having(content)
+            for version in self.versions_by_identity(content)
             if version.subject == subject and (deleted or not version.deleted)
         ]
         return max(found, key=lambda version: (not version.deleted, version.number), default=None)
@@ -206,14 +206,14 @@ class Store:
         """The mode in force."""
         return self.modes.get(subject) or self.modes.get(None, READWRITE)
 
-    def referred(self, reference: Reference, *, deleted: bool = True) -> Version:
+    def resolve_reference(self, reference: Reference, *, deleted: bool = True) -> Version:
         try:
             return self.version(reference.subject, reference.version, deleted=deleted)
         except RegistryError as error:
             message = f"the reference {reference.name!r} leads nowhere: {error}; register that schema first"
             raise RegistryError(Code.BAD_SCHEMA, message) from None
 
-    def sources(self, content: Content) -> list[SchemaSource]:
+    def collect_schema_sources(self, content: Content) -> list[SchemaSource]:
         """All that this content refers to, and last the content itself. Each source stands behind its references."""
         sources: list[SchemaSource] = []
         places: dict[Version, int] = {}
@@ -230,7 +230,7 @@ class Store:
                 sources.append(SchemaSource(type=current.type, text=current.text, references=done))
                 continue
             reference = current.references[len(done)]
-            target = self.referred(reference)
+            target = self.resolve_reference(reference)
             if target in places:
                 done.append((reference.name, places[target]))
                 continue
@@ -247,7 +247,7 @@ class Store:
         return sources
 
 
-def _entries(version: Version) -> list[Hashable]:
+def _index_keys(version: Version) -> list[Hashable]:
     targets = {(reference.subject, reference.version) for reference in version.content.references}
-    former = {version.content.guid(), version.content.own_guid()} - {version.guid}
+    former = {version.content.guid(), version.content.legacy_guid()} - {version.guid}
     return [version.id, version.guid, version.content, *targets, *((_FORMER, guid) for guid in former)]

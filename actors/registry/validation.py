@@ -9,16 +9,16 @@ from dataclasses import dataclass
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
-from logeion.log.batches.bodies import with_body
+from logeion.log.batches.bodies import with_decompressed_body
 from logeion.log.config import RECORD_NAME, TOPIC_NAME, LogConfig
-from logeion.log.steps import aside, finish
+from logeion.log.steps import finish, run_in_thread
 from logeion.schemas import Schema
-from logeion.schemas.errors import CompilerStoppedError, shortened
-from logeion.schemas.framing import unframe
+from logeion.schemas.errors import CompilerStoppedError, shorten_text
+from logeion.schemas.framing import parse_wire_format
 from logeion.wire.batch import read_header
 
 from .. import messages as m
-from ..rules.record_schemas import walk
+from ..rules.record_schemas import validate_batch
 from .checker import CPU_S
 from .checkers import JOB_S, Checkers, Job
 from .errors import Code, RegistryError
@@ -37,10 +37,10 @@ WRITER_S = 1.0
 _FINAL = (Code.BAD_SCHEMA, Code.TOO_LARGE)
 
 
-def _parsed(sources: list[m.SchemaSource]) -> Schema | None:
+def _try_parse(sources: list[m.SchemaSource]) -> Schema | None:
     """None if protoc has not finished. The schema was compiled before, so the cause is the host, and may pass."""
     try:
-        return parsed.of(sources)
+        return parsed.get_or_parse(sources)
     except CompilerStoppedError:
         return None
 
@@ -53,11 +53,13 @@ class FindNames:
     names: set[str]
 
     def run(self) -> tuple[list[tuple[int, ...]], str | None] | None:
-        if (schema := _parsed(self.sources)) is None:
+        if (schema := _try_parse(self.sources)) is None:
             return None
-        paths = schema.record_paths()
+        paths = schema.record_index_paths()
         first = schema.record_name() if paths else None
-        return [path for path in paths if any(name in self.names for name in schema.record_names(path))], first
+        return [
+            path for path in paths if any(name in self.names for name in schema.candidate_record_names(path))
+        ], first
 
 
 @dataclass
@@ -71,19 +73,21 @@ class CheckBatch:
     def run(self) -> m.PayloadsChecked | None:
         schemas = {}
         for schema_id, sources in self.schemas.items():
-            if (schema := _parsed(sources)) is None:
+            if (schema := _try_parse(sources)) is None:
                 return None
             schemas[schema_id] = schema
 
         def check(part: str, data: memoryview, header: memoryview | None) -> None:
-            framed = unframe(bytes(data), None if header is None else bytes(header))
+            framed = parse_wire_format(bytes(data), None if header is None else bytes(header))
             schema = schemas[framed.schema_id]
-            schema.check(*framed.payload(schema.format))
+            schema.check(*framed.payload_and_indexes(schema.format))
 
         head, config = read_header(self.batch), LogConfig()
-        size = finish(with_body(self.batch, head, config, lambda body: aside(body.__len__, long=False)))
+        size = finish(
+            with_decompressed_body(self.batch, head, config, lambda body: run_in_thread(body.__len__, long=False))
+        )
         signal.setitimer(signal.ITIMER_PROF, min(BATCH_CPU_S + CPU_S * size / 2**20, CPU_S))
-        error = finish(walk(self.batch, head, config, self.parts, check))
+        error = finish(validate_batch(self.batch, head, config, self.parts, check))
         return m.PayloadsChecked() if error is None else m.PayloadsChecked(refusal=str(error), records=error.records)
 
 
@@ -96,39 +100,39 @@ class Validation:
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._waiting: Counter[str] = Counter()
 
-    async def judge(self, question: m.JudgeSchemas) -> m.SchemasJudged:
+    async def validate_schema_ids(self, question: m.JudgeSchemas) -> m.SchemasJudged:
         """Raises ``RegistryError``."""
         if question.fresh:
             await self._replica.refresh(WRITER_S)
-        return m.SchemasJudged(verdicts=[await self._verdict(question.topic, use) for use in question.uses])
+        return m.SchemasJudged(verdicts=[await self._validate_schema_id(question.topic, use) for use in question.uses])
 
-    async def _verdict(self, topic: str, use: m.SchemaUse) -> m.SchemaVerdict:
+    async def _validate_schema_id(self, topic: str, use: m.SchemaUse) -> m.SchemaVerdict:
         store, schema = self._replica.store, f"the schema {use.schema_id}"
-        versions = store.having(use.schema_id)
+        versions = store.versions_by_identity(use.schema_id)
         if not versions:
             return m.SchemaVerdict(f"{schema} is not in the registry")
         subjects = {version.subject for version in versions if not version.deleted}
         if use.strategy == TOPIC_NAME:
             subject = f"{topic}-{use.part}"
-            return m.SchemaVerdict("" if subject in subjects else _not_under(schema, subject))
+            return m.SchemaVerdict("" if subject in subjects else _format_wrong_subject(schema, subject))
         start = "" if use.strategy == RECORD_NAME else f"{topic}-"
         names = {subject.removeprefix(start) for subject in subjects if subject.startswith(start)}
         content = versions[-1].content
         try:
-            paths, first = await self._run(FindNames(store.sources(content), names))
+            paths, first = await self._run(FindNames(store.collect_schema_sources(content), names))
         except RegistryError as error:
             if error.code not in _FINAL:
                 raise
             return m.SchemaVerdict(f"{schema} cannot be used: {error}")
         if content.type == "PROTOBUF":
             return m.SchemaVerdict(
-                _not_under(schema, f"{start}NAME") + " (NAME is the message's full name)", frozenset(paths)
+                _format_wrong_subject(schema, f"{start}NAME") + " (NAME is the message's full name)", frozenset(paths)
             )
         if first is None:
             return m.SchemaVerdict(f"{schema} has no name, which {use.strategy} needs")
-        return m.SchemaVerdict("" if paths else _not_under(schema, start + first))
+        return m.SchemaVerdict("" if paths else _format_wrong_subject(schema, start + first))
 
-    async def check(self, question: m.CheckPayloads, batch: bytes) -> m.PayloadsChecked:
+    async def check_payloads(self, question: m.CheckPayloads, batch: bytes) -> m.PayloadsChecked:
         """Raises ``RegistryError``."""
         topic = question.topic
         if self._waiting[topic] > TOPIC_BYTES_MAX or self._waiting.total() > BYTES_MAX:
@@ -137,7 +141,7 @@ class Validation:
         try:
             async with asyncio.timeout(JOB_S), self._turns.setdefault(topic, asyncio.Lock()):
                 parts = sorted({use.part for use in question.uses})
-                schemas = {use.schema_id: await self._sources(use.schema_id) for use in question.uses}
+                schemas = {use.schema_id: await self._load_schema_sources(use.schema_id) for use in question.uses}
                 return await self._run(CheckBatch(batch, parts, schemas))
         except TimeoutError:
             raise RegistryError(Code.TIMED_OUT, f"the payloads were not checked within {JOB_S:.0f} s") from None
@@ -155,14 +159,14 @@ class Validation:
             raise RegistryError(Code.TIMED_OUT, "protoc has not compiled the schema in time")
         return result
 
-    async def _sources(self, schema_id: int | str) -> list[m.SchemaSource]:
-        if not self._replica.store.having(schema_id):
+    async def _load_schema_sources(self, schema_id: int | str) -> list[m.SchemaSource]:
+        if not self._replica.store.versions_by_identity(schema_id):
             await self._replica.refresh(WRITER_S)  # the leader's verdict may be older than this process
         store = self._replica.store
-        if not (versions := store.having(schema_id)):
+        if not (versions := store.versions_by_identity(schema_id)):
             raise RegistryError(Code.NO_SCHEMA, f"the schema {schema_id} has just been deleted")
-        return store.sources(versions[-1].content)
+        return store.collect_schema_sources(versions[-1].content)
 
 
-def _not_under(schema: str, subject: str) -> str:
-    return f"{schema} is no version of the subject {shortened(subject, 300)}; register it there"
+def _format_wrong_subject(schema: str, subject: str) -> str:
+    return f"{schema} is no version of the subject {shorten_text(subject, 300)}; register it there"

@@ -28,7 +28,7 @@ from ..runtime.specs import FollowerSpec
 from ..runtime.system import System
 from ..storage import identity
 from ..storage.shell import LogShell, Shared
-from .finder import Finder, name_of
+from .finder import Finder, socket_name
 from .follower import FollowerService
 
 
@@ -46,19 +46,19 @@ class ReplicaShell(LogShell[FollowerService]):
         """Recover the log, and follow the leader."""
         spec = self.spec
         name = f"{spec.topic_id}-{spec.partition}"
-        mine = identity.load(Path(spec.data_dir), spec.node, "", self.system.files)
-        await self.serve(
+        mine = identity.load_or_create(Path(spec.data_dir), spec.node, "", self.system.files)
+        await self.open_and_serve(
             lambda log: FollowerService(
                 self.system,
                 log=log,
-                hello=spec.hello(),
+                hello=spec.build_hello(),
                 path=socket_path(spec.run_dir, f"replica-{name}"),
                 directory_id=mine.directory_id,
                 slice=spec.slice,
                 settings=self.config.replica,
                 dial=self._dial,
-                fatal=self.fatal,
-                report=self.tell_node,
+                fatal=self.exit_with_error,
+                report=self.send_to_node,
                 syncs=self.syncs,
                 internal=spec.topic in INTERNAL_TOPICS,
             )
@@ -69,5 +69,7 @@ class ReplicaShell(LogShell[FollowerService]):
         slice = self.serving.machine.slice
         leader = WantedLeader(slice.topic_id, slice.partition, slice.leader_epoch)
         if self.finder is None:
-            return await self.system.dial_host(host, port, name_of(leader), on_message=on_message, on_closed=on_closed)
+            return await self.system.dial_host(
+                host, port, socket_name(leader), on_message=on_message, on_closed=on_closed
+            )
         return await self.finder.dial(self.system, slice.leader, host, port, leader, on_message, on_closed)

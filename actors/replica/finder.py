@@ -13,11 +13,11 @@ import asyncio
 import contextlib
 import logging
 
-from ..backoff import pause_s
+from ..backoff import backoff_delay_s
 from ..component import Component
 from ..lanes.errors import NotReached
 from ..lanes.lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage
-from ..lanes.lookups import to_node
+from ..lanes.lookups import verify_peer_node
 from ..lanes.multiplexer import Multiplexer
 from ..messages import LEADERS, FindLeaders, LeadersFound, WantedLeader, leader_socket
 from ..runtime.system import System
@@ -32,7 +32,7 @@ PAUSE_MIN_S, PAUSE_MAX_S, GROWTH, EAGER = 0.005, 0.25, 1.1, 10
 PAUSE_EACH_S = 0.0002
 
 
-def name_of(leader: WantedLeader) -> str:
+def socket_name(leader: WantedLeader) -> str:
     """The name under which this leader listens."""
     return leader_socket(leader.topic_id, leader.partition)
 
@@ -58,10 +58,10 @@ class Finder:
         there = self._hosts.get((node, host, port))
         if there is None:
             there = self._hosts[node, host, port] = _Host(self._system, node, host, port)
-        multiplexer, name = await there.find(leader, follower.loop), name_of(leader)
+        multiplexer, name = await there.connect_to_leader(leader, follower.loop), socket_name(leader)
         if multiplexer is None or follower.lane_table is None:
             return await follower.dial_host(host, port, name, on_message=on_message, on_closed=on_closed)
-        return await follower.lane_table.on(
+        return await follower.lane_table.open_lane_on_connection(
             multiplexer, name, loop=follower.loop, on_message=on_message, on_closed=on_closed
         )
 
@@ -84,49 +84,51 @@ class _Host(Component):
         self._multiplexers: dict[int, Multiplexer] = {}
         self._connecting: set[int] = set()
 
-    async def find(self, leader: WantedLeader, loop: asyncio.AbstractEventLoop) -> Multiplexer | None:
+    async def connect_to_leader(self, leader: WantedLeader, loop: asyncio.AbstractEventLoop) -> Multiplexer | None:
         """The connection to the leader's worker; None if the host's Node cannot tell. Raises ``LaneTimeout``."""
         found: asyncio.Future[Multiplexer | None] = loop.create_future()
         self._requests = 0
         self._waiting[found] = (leader, loop.time() + WAIT_S)
         self._news.set()
         if self._searching is None or self._searching.done():
-            self._searching = self.spawn(self._search())
+            self._searching = self.spawn(self._poll_for_leaders())
         try:
             return await found
         finally:
             self._waiting.pop(found, None)
 
-    async def _search(self) -> None:
+    async def _poll_for_leaders(self) -> None:
         while self._waiting:
             self._news.clear()
             self._requests += 1
             asked = dict(self._waiting)
-            pids = await self._ask([leader for leader, _ in asked.values()])
+            pids = await self._request_leader_pids([leader for leader, _ in asked.values()])
             now, missing = self.loop.time(), 0
             for index, (found, (leader, until)) in enumerate(asked.items()):
                 if found not in self._waiting or found.done():
                     continue
-                multiplexer = self._multiplexer(pids[index], leader) if pids and pids[index] else None
+                multiplexer = self._get_or_dial_multiplexer(pids[index], leader) if pids and pids[index] else None
                 if pids is None or multiplexer is not None:
                     found.set_result(multiplexer)
                 elif now >= until:
-                    found.set_exception(LaneTimeout(f"{name_of(leader)} was not reached within {WAIT_S:.0f} s"))
+                    found.set_exception(LaneTimeout(f"{socket_name(leader)} was not reached within {WAIT_S:.0f} s"))
                 else:
                     missing += 1
                     continue
                 del self._waiting[found]
             await asyncio.sleep(min(PAUSE_MAX_S, missing * PAUSE_EACH_S))
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause_s(max(1, self._requests - EAGER), PAUSE_MIN_S, PAUSE_MAX_S, GROWTH)):
+                async with asyncio.timeout(
+                    backoff_delay_s(max(1, self._requests - EAGER), PAUSE_MIN_S, PAUSE_MAX_S, GROWTH)
+                ):
                     await self._news.wait()
 
-    async def _ask(self, leaders: list[WantedLeader]) -> list[int] | None:
+    async def _request_leader_pids(self, leaders: list[WantedLeader]) -> list[int] | None:
         """The pid of each leader, 0 for a leader that cannot be reached now. None: the host cannot tell."""
         unreached = [0] * len(leaders)
         try:
             if self._node is None or self._node.closed:
-                self._node = to_node(self._id, await self._system.dial_host(*self._address, LEADERS))
+                self._node = verify_peer_node(self._id, await self._system.dial_host(*self._address, LEADERS))
         except (OSError, LaneTimeout, NotReached):
             return unreached
         except LaneError:
@@ -138,10 +140,10 @@ class _Host(Component):
             return unreached
         return answer.pids if isinstance(answer, LeadersFound) and len(answer.pids) == len(leaders) else None
 
-    def _multiplexer(self, pid: int, leader: WantedLeader) -> Multiplexer | None:
+    def _get_or_dial_multiplexer(self, pid: int, leader: WantedLeader) -> Multiplexer | None:
         """The connection to this worker. If there is none, one is made by a dial of this leader."""
         multiplexer = self._multiplexers.get(pid)
-        if multiplexer is not None and not multiplexer.closed and not multiplexer.full:
+        if multiplexer is not None and not multiplexer.closed and not multiplexer.is_out_of_lane_numbers:
             return multiplexer
         if pid not in self._connecting:
             self._connecting.add(pid)
@@ -150,9 +152,9 @@ class _Host(Component):
 
     async def _connect(self, pid: int, leader: WantedLeader) -> None:
         try:
-            lane = await self._system.dial_host(*self._address, name_of(leader))
+            lane = await self._system.dial_host(*self._address, socket_name(leader))
         except (OSError, LaneError) as error:
-            log.debug("no connection to the worker of %s: %s", name_of(leader), error)
+            log.debug("no connection to the worker of %s: %s", socket_name(leader), error)
             return
         finally:
             self._connecting.remove(pid)

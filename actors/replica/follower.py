@@ -12,13 +12,13 @@ from typing import Any, Protocol, assert_never
 from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
-from logeion.log.disk.store import SyncNeededError, is_full
+from logeion.log.disk.store import SyncNeededError, is_disk_full
 from logeion.log.log import Log
 from logeion.wire.batch import iter_headers
 from logeion.wire.errors import CorruptMessageError, MalformedError, StorageError, WireError
 
 from ..lanes.alarm import Alarm
-from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage, refuse
+from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage, refuse_unknown_message
 from ..lanes.stream import Frame
 from ..lanes.tasks import spawn
 from ..messages import (
@@ -119,7 +119,7 @@ class FollowerService:
         self._dialled = 0
         # None until a consumer reads from this follower.
         self._readers: Readers | None = None
-        self._alarm: Alarm = Alarm(loop, self._tick)
+        self._alarm: Alarm = Alarm(loop, self._on_timer)
         self._room_alarm: Alarm = Alarm(loop, self._check_disk_space)
         self._internal = internal
         self._closed = self._disk_full = False
@@ -144,23 +144,25 @@ class FollowerService:
             compacted=log.config.compact,
         )
         self.syncer: LogSyncer = LogSyncer(
-            log, system, done=self._synced, fatal=fatal, inline_bytes=INLINE_BYTES, syncs=syncs
+            log, system, done=self._on_synced, fatal=fatal, inline_bytes=INLINE_BYTES, syncs=syncs
         )
-        self.upkeep: Upkeep = Upkeep(log, system, name=self.name, syncer=self.syncer, moved=self._trimmed, fatal=fatal)
+        self.upkeep: Upkeep = Upkeep(
+            log, system, name=self.name, syncer=self.syncer, moved=self._on_trimmed, fatal=fatal
+        )
         self._listener = system.listen(path, self._on_lane)
         self._run_dir = path.parent
         self._warn_at: float | None = None
         self._link_tiers()
-        self._run(self.machine.start(loop.time()))
+        self._run_effects(self.machine.start(loop.time()))
 
     @property
-    def lost(self) -> bool:
+    def is_log_fenced(self) -> bool:
         """Whether the log is fenced for good."""
-        return self.log.durability.lost
+        return self.log.durability.is_permanently_fenced
 
-    def rest(self) -> bool:
+    def close_files_if_idle(self) -> bool:
         """Close the log's files until its next use; see ``storage/open_logs.py``."""
-        return not self.commits.busy and self.upkeep.rest()
+        return not self.commits.busy and self.upkeep.close_files_if_idle()
 
     def close(self, *, clean: bool = True) -> None:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
@@ -174,14 +176,14 @@ class FollowerService:
         self._closed = True
         self.commits.close()
         self._listener.close()
-        self._hang_up()
+        self._disconnect()
         self._alarm.cancel()
         self._room_alarm.cancel()
         self.upkeep.close()
         self.syncer.close()
 
     def detach(self) -> None:
-        """See ``Component.detach``."""
+        """See ``Component.break_reference_cycles``."""
         self._alarm.close()
         self.commits.detach()
         self._room_alarm.close()
@@ -195,12 +197,12 @@ class FollowerService:
         config = LogConfig.from_topic(configs)
         self.log.configure(config)
         self.machine.compacted = config.compact
-        self._run(self.machine.set_durable(config.flush == "ack", self._time()))
-        self.upkeep.configured()
+        self._run_effects(self.machine.set_durable(config.flush == "ack", self._time()))
+        self.upkeep.on_config_changed()
 
-    def slice_changed(self, slice: Slice) -> None:
+    def on_slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
-        self._run(self.machine.slice_changed(slice, self._time()))
+        self._run_effects(self.machine.on_slice_changed(slice, self._time()))
         self._link_tiers()
 
     def _link_tiers(self) -> None:
@@ -215,16 +217,16 @@ class FollowerService:
     def _on_request(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         match message:
             case DescribeLog():
-                lane.reply(request, self._described())
+                lane.reply(request, self._describe_log())
             case Watch():
                 self._readers = self._readers or Readers(self.log, self.machine)
                 self._readers.watch(lane, request, message)
             case Ping():
                 lane.reply(request, Pong())
             case _:
-                refuse(lane, request, message)
+                refuse_unknown_message(lane, request, message)
 
-    def _described(self) -> LogDescribed:
+    def _describe_log(self) -> LogDescribed:
         return LogDescribed(
             size=self.log.size,
             segments=len(self.log.segments),
@@ -240,44 +242,44 @@ class FollowerService:
 
     async def _connect(self, effect: Dial) -> None:
         dial = effect.dial
-        on_message, on_closed = partial(self._on_message, dial), partial(self._on_closed, effect)
+        on_message, on_closed = partial(self._on_message, dial), partial(self._on_lane_closed, effect)
         try:
             lane = await self._dial(effect.host, effect.port, on_message=on_message, on_closed=on_closed)
         except (OSError, LaneError) as error:
             log.debug("%s cannot reach its leader on node %d: %s", self.name, effect.node, error)
             host_gone = isinstance(error, OSError)
-            self._run(self.machine.disconnected(dial, self._time(), host_gone=host_gone))
+            self._run_effects(self.machine.on_disconnected(dial, self._time(), host_gone=host_gone))
             return
         self._lane = lane
-        self.upkeep.room.measure()
-        self._run(self.machine.connected(dial, self._time()))
+        self.upkeep.room.measure_free_space()
+        self._run_effects(self.machine.on_connected(dial, self._time()))
 
     def _on_message(self, dial: int, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         now = self._time()
         if isinstance(message, LogFetched):
             self._payload = frame.data
-            self._run(self.machine.answered(dial, message, len(frame.data), now))
+            self._run_effects(self.machine.on_fetch_response(dial, message, len(frame.data), now))
             self._payload = b""
-            self._announce(message.remote_end)
+            self._announce_remote_end(message.remote_end)
         elif isinstance(message, Watermark):
-            self._announce(message.remote_end)
-            self._run(self.machine.watermark(dial, message, now))
+            self._announce_remote_end(message.remote_end)
+            self._run_effects(self.machine.on_leader_watermark(dial, message, now))
         elif isinstance(message, FetchStands):
-            self.machine.stands(dial, message)
+            self.machine.on_fetch_parked(dial, message)
         else:
-            refuse(lane, request, message)
+            refuse_unknown_message(lane, request, message)
 
-    def _announce(self, remote_end: int) -> None:
+    def _announce_remote_end(self, remote_end: int) -> None:
         if remote_end >= 0 and self.upkeep.tiers is not None:
-            self.upkeep.tiers.announce(remote_end)
+            self.upkeep.tiers.on_remote_end_announced(remote_end)
 
-    def _on_closed(self, effect: Dial, lane: Lane, reason: str) -> None:
+    def _on_lane_closed(self, effect: Dial, lane: Lane, reason: str) -> None:
         if self._lane is lane:
             self._lane = None
             log.debug("%s has lost its leader on node %d: %s", self.name, effect.node, reason)
-        self._run(self.machine.disconnected(effect.dial, self._time()))
+        self._run_effects(self.machine.on_disconnected(effect.dial, self._time()))
 
-    def _hang_up(self) -> None:
+    def _disconnect(self) -> None:
         if self._dialling is not None:
             self._dialling.cancel()
             self._dialling = None
@@ -287,25 +289,25 @@ class FollowerService:
 
     # Effects --------------------------------------------------------------------------------------------------------
 
-    def _run(self, effects: list[Effect]) -> None:
+    def _run_effects(self, effects: list[Effect]) -> None:
         if self._closed:
             return
         for effect in effects:
-            self._do(effect)
+            self._run_effect(effect)
         self._alarm.set(self.machine.deadline)
         if self._readers is not None:
             self._readers.publish()
 
-    def _tick(self) -> None:
-        self._run(self.machine.tick(self._time()))
+    def _on_timer(self) -> None:
+        self._run_effects(self.machine.tick(self._time()))
 
-    def _synced(self, end: int) -> None:
-        self._run(self.machine.synced(end, self._time()))
+    def _on_synced(self, end: int) -> None:
+        self._run_effects(self.machine.on_synced(end, self._time()))
 
-    def _do(self, effect: Effect) -> None:
+    def _run_effect(self, effect: Effect) -> None:
         # The effects of each batch are told apart without ``match``, which is slower.
         if type(effect) is Fetch:
-            self._fetch(effect)
+            self._send_fetch(effect)
         elif type(effect) is Append:
             self._append()
         elif type(effect) is Commit:
@@ -318,36 +320,36 @@ class FollowerService:
             if self._lane is not None:
                 self._lane.tell(effect.message)
         else:
-            self._do_rare(effect)
+            self._run_rare_effect(effect)
 
-    def _do_rare(self, effect: LogReport | Trim | Truncate | Reset | Skip | Dial | Hangup) -> None:
+    def _run_rare_effect(self, effect: LogReport | Trim | Truncate | Reset | Skip | Dial | Hangup) -> None:
         match effect:
             case LogReport():
                 self._report(effect)
             case Trim(offset=offset):
                 self._trim(offset)
             case Truncate(offset=offset, below_watermark=below_watermark):
-                self._answer_in_job(partial(self._truncate, offset, below_watermark), self._finish_truncation)
+                self._apply_response_in_job(partial(self._truncate, offset, below_watermark), self._finish_truncation)
             case Reset(offset=offset, stale=stale):
                 if stale:
-                    self._answer_in_job(partial(self._reset_stale, offset), self._finish_truncation)
+                    self._apply_response_in_job(partial(self._reset_stale_log, offset), self._finish_truncation)
                 else:
                     loses = offset < self.machine.acknowledged_end
-                    self._answer_in_job(partial(self._reset, offset, loses), self._finish_truncation)
+                    self._apply_response_in_job(partial(self._reset_log, offset, loses), self._finish_truncation)
             case Skip():
-                self._skip(effect)
+                self._skip_to_remote_end(effect)
             case Dial(dial=dial):
                 self._dialled = dial
                 self._dialling = spawn(self.loop, self._connect(effect))
             case Hangup(dial=dial):
                 if dial == self._dialled:
-                    self._hang_up()
+                    self._disconnect()
             case _:
                 assert_never(effect)
 
-    def _fetch(self, effect: Fetch) -> None:
+    def _send_fetch(self, effect: Fetch) -> None:
         message = effect.message
-        if self.upkeep.room.is_short:
+        if self.upkeep.room.is_low_on_space:
             message = replace(message, no_room=True)
             self._room_alarm.set(self._time() + ROOM_AGAIN_S)
         else:
@@ -356,23 +358,23 @@ class FollowerService:
             self._lane.tell(message)
 
     def _check_disk_space(self) -> None:
-        self.upkeep.make_room()
-        if self.upkeep.room.measure().is_short:
+        self.upkeep.apply_retention_if_disk_low()
+        if self.upkeep.room.measure_free_space().is_low_on_space:
             self._room_alarm.set(self._time() + ROOM_AGAIN_S)
         elif self._lane is not None:
             # The fetch that is parked at the leader says otherwise. The next lane brings a new fetch.
             self._lane.close("the disk has room again")
 
-    def _no_room(self, cause: str) -> None:
+    def _on_disk_full(self, cause: str) -> None:
         if not self._disk_full:
             log.error("%s cannot append: %s", self.name, cause)
         self._disk_full = True
-        self._run(self.machine.append_failed(self._time()))
+        self._run_effects(self.machine.on_append_failed(self._time()))
 
     def _append(self) -> None:
-        room = self.upkeep.room.glance()
-        if (room.for_coordinators if self._internal else room.for_followers) <= 0:
-            self._no_room(room.refusal())
+        room = self.upkeep.room.measure_unless_plenty()
+        if (room.free_bytes_for_coordinators if self._internal else room.free_bytes_for_followers) <= 0:
+            self._on_disk_full(room.format_disk_full_error())
             return
         before, epoch = self.log.end_offset, self.log.epoch
         try:
@@ -380,59 +382,63 @@ class FollowerService:
         except SyncNeededError:
             self._append_in_job(before, epoch)
         except (CorruptMessageError, WireError, StorageError) as error:
-            self._not_appended(before, error)
+            self._on_append_failed(before, error)
         else:
-            self._appended(before, epoch, len(self._payload))
+            self._on_appended(before, epoch, len(self._payload))
 
     def _append_in_job(self, before: int, epoch: int) -> None:
         size = len(self._payload)
-        if self.upkeep.jobs.crowded:
+        if self.upkeep.jobs.is_queue_crowded:
             size = max(WAITING_BYTES, next(iter(iter_headers(self._payload)))[1].size)
         payload = bytes(self._payload[:size])
         work = partial(self.log.append_fetched, payload, now_ms=self._now_ms())
-        self._answer_in_job(work, partial(self._job_appended, before, epoch, len(payload)))
+        self._apply_response_in_job(work, partial(self._on_append_job_done, before, epoch, len(payload)))
 
-    def _answer_in_job(self, work: Callable[[], object], then: Callable[[Callable[[], object]], object]) -> None:
+    def _apply_response_in_job(
+        self, work: Callable[[], object], then: Callable[[Callable[[], object]], object]
+    ) -> None:
         """Apply the leader's answer in a disk job. No fetch leaves meanwhile. If the lane ends, the answer is lost."""
-        self.upkeep.jobs.add("answer", work, then, wanted=partial(self.machine.is_current, self.machine.dial))
+        self.upkeep.jobs.add(
+            "answer", work, then, wanted=partial(self.machine.is_current_connection, self.machine.dial)
+        )
 
-    def _job_appended(self, before: int, epoch: int, size: int, result: Callable[[], object]) -> None:
+    def _on_append_job_done(self, before: int, epoch: int, size: int, result: Callable[[], object]) -> None:
         try:
             result()
         except (CorruptMessageError, WireError, StorageError) as error:
-            self._not_appended(before, error)
+            self._on_append_failed(before, error)
         else:
-            self._appended(before, epoch, size)
+            self._on_appended(before, epoch, size)
 
-    def _not_appended(self, before: int, error: Exception) -> None:
+    def _on_append_failed(self, before: int, error: Exception) -> None:
         if not isinstance(error, StorageError):
             log.error("%s cannot append the fetched batches: %s", self.name, error)
-            self._run(self.machine.append_failed(self._time()))
-        elif self.lost or not is_full(error) or self.log.end_offset != before:
+            self._run_effects(self.machine.on_append_failed(self._time()))
+        elif self.is_log_fenced or not is_disk_full(error) or self.log.end_offset != before:
             # If the log rolled, it has kept a part of the payload. Only a new start takes account of that part.
             self._fatal(error)
         else:
-            self._no_room(str(error))
+            self._on_disk_full(str(error))
 
-    def _appended(self, before: int, epoch: int, size: int) -> None:
+    def _on_appended(self, before: int, epoch: int, size: int) -> None:
         end = self.log.end_offset
         self._disk_full = False
         if self.log.epoch != epoch:
             # A log that wakes compares its epoch with the one on disk, and the watermark may not move before it rests.
-            self.log.state.write()
+            self.log.state.write_state()
         self._appends += end > before
         self._bytes += size
-        self._run(self.machine.written(end, self._time(), short_sync=self.syncer.is_short))
-        self.upkeep.written()
+        self._run_effects(self.machine.on_written(end, self._time(), short_sync=self.syncer.expects_quick_sync))
+        self.upkeep.on_log_appended()
 
     def _truncate(self, offset: int, below_watermark: bool) -> None:
         words = "%s truncates its log from %d to %d, where it diverges from its leader's"
         log.info(words, self.name, self.log.end_offset, offset)
         if below_watermark:
-            self._keep_committed(offset)
+            self._back_up_committed_records(offset)
         self.log.truncate(offset)
 
-    def _reset(self, offset: int, below_watermark: bool) -> None:
+    def _reset_log(self, offset: int, below_watermark: bool) -> None:
         log.warning(
             "%s begins anew at %d: the leader's log does not continue its end %d",
             self.name,
@@ -440,28 +446,28 @@ class FollowerService:
             self.log.end_offset,
         )
         if below_watermark:
-            self._keep_committed(offset)
+            self._back_up_committed_records(offset)
         self.log.reset(offset)
 
-    def _reset_stale(self, offset: int) -> None:
+    def _reset_stale_log(self, offset: int) -> None:
         log.info("%s begins anew at %d: its compacted log may be left from an earlier assignment", self.name, offset)
         self.log.reset(offset)
 
-    def _skip(self, effect: Skip) -> None:
+    def _skip_to_remote_end(self, effect: Skip) -> None:
         tiers = self.upkeep.tiers
         if tiers is None:
-            self._cannot_skip("this node does not know yet that the topic is tiered")
+            self._on_skip_failed("this node does not know yet that the topic is tiered")
         else:
-            tiers.find_state(effect.offset, partial(self._skip_to, effect))
+            tiers.request_remote_state(effect.offset, partial(self._on_remote_state, effect))
 
-    def _skip_to(self, effect: Skip, found: Message | LaneError) -> None:
+    def _on_remote_state(self, effect: Skip, found: Message | LaneError) -> None:
         """Begin anew at the remote end (F9). A new tier id closes the lane to Tiering, and so ends in an error here."""
-        if self._closed or not self.machine.is_current(effect.dial):
+        if self._closed or not self.machine.is_current_connection(effect.dial):
             return
         if not isinstance(found, RemoteStateFound):
-            self._cannot_skip(str(found))
+            self._on_skip_failed(str(found))
             return
-        self._answer_in_job(partial(self._reset_to_remote, self.log.tier_id, found), self._finish_truncation)
+        self._apply_response_in_job(partial(self._reset_to_remote, self.log.tier_id, found), self._finish_truncation)
 
     def _reset_to_remote(self, tier_id: str, found: RemoteStateFound) -> None:
         if not tier_id or tier_id != self.log.tier_id:
@@ -475,25 +481,25 @@ class FollowerService:
         )
         log.info("%s skips from %d to the remote end %d", self.name, self.machine.end, found.remote_end)
 
-    def _cannot_skip(self, cause: str) -> None:
+    def _on_skip_failed(self, cause: str) -> None:
         now = self._time()
         if self._warn_at is None or now >= self._warn_at:
             if self._warn_at is not None:
                 log.warning("%s cannot catch up without the store; see `logeion doctor`: %s", self.name, cause)
             self._warn_at = now + WARN_S
-        self.machine.skip_failed(now)
-        self._run([])
+        self.machine.on_skip_failed(now)
+        self._run_effects([])
 
-    def _keep_committed(self, offset: int) -> None:
+    def _back_up_committed_records(self, offset: int) -> None:
         """The leader lacks records from this offset on that may be committed. This may be their last copy."""
         words = "%s loses committed records: its watermark was %d; see %s"
-        log.error(words, self.name, self.log.high_watermark, self.log.set_aside(offset))
+        log.error(words, self.name, self.log.high_watermark, self.log.back_up_records_from(offset))
 
     def _finish_truncation(self, result: Callable[[], object]) -> None:
         try:
             result()
         except MalformedError as error:
-            self._cannot_skip(str(error))
+            self._on_skip_failed(str(error))
             return
         except StorageError as error:
             self._fatal(error)
@@ -501,29 +507,29 @@ class FollowerService:
         # A trim that waits was meant for the old records. The leader tells its log start again.
         self._warn_at, self._trim_to = None, -1
         if self._readers is not None:
-            self._readers.dismiss()
+            self._readers.disconnect_all()
         self.upkeep.unlink_tiers()
         self._link_tiers()
         of = self.log
-        self._run(self.machine.truncated(of.end_offset, of.high_watermark, of.start_offset, self._time()))
+        self._run_effects(self.machine.on_truncated(of.end_offset, of.high_watermark, of.start_offset, self._time()))
 
-    def _trimmed(self, start: int) -> None:
-        self.machine.trimmed(start)
-        self._run([])  # for the gateways that read this log
+    def _on_trimmed(self, start: int) -> None:
+        self.machine.on_trimmed(start)
+        self._run_effects([])  # for the gateways that read this log
 
     def _trim(self, offset: int) -> None:
         self._trim_to = max(self._trim_to, offset)
-        self.upkeep.trim(self._trim_to, self._was_trimmed, self._wants_trim)
+        self.upkeep.queue_trim(self._trim_to, self._on_trim_job_done, self._is_trim_pending)
 
-    def _wants_trim(self) -> bool:
+    def _is_trim_pending(self) -> bool:
         return self._trim_to >= 0
 
-    def _was_trimmed(self, result: Callable[[], int]) -> None:
+    def _on_trim_job_done(self, result: Callable[[], int]) -> None:
         self._trim_to = -1
         try:
-            self._trimmed(result())
+            self._on_trimmed(result())
         except StorageError as error:
-            if self.lost or not is_full(error):
+            if self.is_log_fenced or not is_disk_full(error):
                 self._fatal(error)
                 return
             log.warning("%s cannot move its start: %s", self.name, error)

@@ -11,7 +11,7 @@ A follower may hold records of an old leader that the new leader lacks. It trunc
 2. If the leader's log lacks that epoch, or has less of it, the leader sends no batches. It answers with its largest
    epoch that is not above the follower's, and with that epoch's end (``partition.progress``).
 3. ``_truncate_diverged`` truncates to that end, or to the end of that epoch in this log, whichever is lower.
-4. ``truncated`` fetches again. The steps repeat until the logs agree (KIP-279).
+4. ``on_truncated`` fetches again. The steps repeat until the logs agree (KIP-279).
 
 A truncation removes committed records only if the leader lacks them, as after an unclean election. The follower first
 reports that loss (``_report_loss_first``), and keeps the records in a separate directory. But if this follower is
@@ -39,7 +39,7 @@ from logeion.log.formats.epochs import EpochCache
 from logeion.wire.errors import OffsetMovedToTieredStorageError, OffsetOutOfRangeError
 from logeion.wire.native import mypyc_attr
 
-from ..backoff import pause_s
+from ..backoff import backoff_delay_s
 from ..messages import FetchLog, FetchStands, LogFetched, LogReport, Peer, Persisted, Slice, Watermark
 from ..metadata.image import LogEnd
 from ..metadata.leaps import is_before_recovery
@@ -61,7 +61,7 @@ SKIP_S, SKIP_MAX_S = 0.05, 3.0
 
 @dataclass
 class Dial:
-    """Open a lane to the partition's leader on this node; then call ``connected`` or ``disconnected``."""
+    """Open a lane to the partition's leader on this node; then call ``on_connected`` or ``on_disconnected``."""
 
     dial: int
     node: int
@@ -80,7 +80,7 @@ class Hangup:
 @final
 @dataclass(init=False)
 class Fetch:
-    """Send this fetch to the leader; the answer goes to ``answered``."""
+    """Send this fetch to the leader; the answer goes to ``on_fetch_response``."""
 
     dial: int
     message: FetchLog
@@ -94,7 +94,7 @@ class Fetch:
 @final
 @dataclass(init=False)
 class Append:
-    """Append the payload of the answer that was just given; then call ``written`` or ``append_failed``."""
+    """Append the payload of the answer that was just given; then call ``on_written`` or ``on_append_failed``."""
 
     dial: int
 
@@ -104,7 +104,7 @@ class Append:
 
 @dataclass
 class Truncate:
-    """Remove the records from ``offset`` on, and the epochs that begin there; then call ``truncated``."""
+    """Remove the records from ``offset`` on, and the epochs that begin there; then call ``on_truncated``."""
 
     offset: int
     # Whether acknowledged records are lost; see ``ReplicaMachine.acknowledged_end``.
@@ -113,7 +113,7 @@ class Truncate:
 
 @dataclass
 class Reset:
-    """Empty the log and begin anew at ``offset``; then call ``truncated``. ``stale``: see F11; nothing is lost."""
+    """Empty the log and begin anew at ``offset``; then call ``on_truncated``. ``stale``: see F11; nothing is lost."""
 
     offset: int
     stale: bool = False
@@ -123,7 +123,7 @@ class Reset:
 class Skip:
     """Ask the store for the state at its remote end, which must reach ``offset``.
 
-    If the dial ``is_current`` after that, begin anew at the remote end and call ``truncated``, or call ``skip_failed``.
+    If the dial ``is_current_connection`` after that, begin anew at the remote end and call ``on_truncated``, or call ``on_skip_failed``.
     """
 
     dial: int
@@ -134,7 +134,7 @@ class Skip:
 @final
 @dataclass(init=False)
 class Sync:
-    """Make all that is written durable, then call ``synced``; no other sync is asked for until then."""
+    """Make all that is written durable, then call ``on_synced``; no other sync is asked for until then."""
 
 
 @mypyc_attr(acyclic=True, free_list_len=1)
@@ -151,7 +151,7 @@ class Commit:
 
 @dataclass
 class Trim:
-    """The leader's log begins here: delete what lies before; then call ``trimmed``."""
+    """The leader's log begins here: delete what lies before; then call ``on_trimmed``."""
 
     offset: int
 
@@ -250,7 +250,7 @@ class ReplicaMachine:
     @property
     def deadline(self) -> float | None:
         """When ``tick`` is to be called, at the latest; None: nothing is awaited."""
-        return _earlier(_earlier(self._redial_at, self._fetch_at), self._answer_by)
+        return _earlier_deadline(_earlier_deadline(self._redial_at, self._fetch_at), self._answer_by)
 
     # Whom to follow -------------------------------------------------------------------------------------------------
 
@@ -259,10 +259,10 @@ class ReplicaMachine:
         effects: list[Effect] = []
         if self.durable:
             self._request_sync(effects)
-        self._follow(effects, now)
+        self._connect_to_leader(effects, now)
         return effects
 
-    def slice_changed(self, slice: Slice, now: float) -> list[Effect]:
+    def on_slice_changed(self, slice: Slice, now: float) -> list[Effect]:
         """Node tells what the metadata log says of this partition now."""
         old = self.slice
         if slice.leader_epoch < old.leader_epoch or slice.applied < old.applied:
@@ -278,9 +278,9 @@ class ReplicaMachine:
         moved = slice.leader_epoch != old.leader_epoch or self._address(self._leader()) != self._address(before)
         # Under the old broker epoch this replica cannot be in the ISR, and its parked fetch carries that.
         if moved or slice.broker_epoch != old.broker_epoch or slice.report_end != old.report_end:
-            self._hang_up(effects)
+            self._disconnect(effects)
             self._healthy, self._reports = True, 0
-            self._follow(effects, now)
+            self._connect_to_leader(effects, now)
             return effects
         if self._fetch_at is not None:
             # The throttle may have changed.
@@ -290,7 +290,7 @@ class ReplicaMachine:
             self._send_persisted(effects)
         return effects
 
-    def connected(self, dial: int, now: float) -> list[Effect]:
+    def on_connected(self, dial: int, now: float) -> list[Effect]:
         """The lane of this dial is open."""
         if dial != self.dial or not self._dialling:
             return [Hangup(dial)]
@@ -300,7 +300,7 @@ class ReplicaMachine:
         self._fetch(effects, now)
         return effects
 
-    def disconnected(self, dial: int, now: float, *, host_gone: bool = False) -> list[Effect]:
+    def on_disconnected(self, dial: int, now: float, *, host_gone: bool = False) -> list[Effect]:
         """The lane of this dial is closed, or never opened; ``host_gone``: the host could not be reached."""
         if dial == self.dial and (self._dialling or self.connected_now):
             self._schedule_redial(now, soon=not host_gone)
@@ -312,14 +312,14 @@ class ReplicaMachine:
         if self._answer_by is not None and self._answer_by <= now:
             self._reconnect(effects, now)
         if self._redial_at is not None and self._redial_at <= now:
-            self._follow(effects, now)
+            self._connect_to_leader(effects, now)
         if self._fetch_at is not None and self._fetch_at <= now:
             self._fetch(effects, now)
         return effects
 
     # What the leader says -------------------------------------------------------------------------------------------
 
-    def answered(self, dial: int, answer: LogFetched, size: int, now: float) -> list[Effect]:
+    def on_fetch_response(self, dial: int, answer: LogFetched, size: int, now: float) -> list[Effect]:
         """The answer to the outstanding fetch, with a payload of ``size`` bytes."""
         if dial != self.dial or not self._fetching:
             return []
@@ -329,7 +329,7 @@ class ReplicaMachine:
         if answer.epoch != self.slice.leader_epoch:
             self._reconnect(effects, now)
         elif answer.code == OffsetOutOfRangeError.code:
-            self._out_of_range(effects, answer, now)
+            self._on_offset_out_of_range(effects, answer, now)
             self._report_loss_first(effects, now)
         elif answer.code == OffsetMovedToTieredStorageError.code:
             effects.append(Skip(dial, answer.local_start))
@@ -349,26 +349,26 @@ class ReplicaMachine:
                 effects.append(Append(dial))
             else:
                 self._healthy = True
-                self._take_watermark(effects)
+                self._apply_leader_watermark(effects)
                 self._fetch(effects, now)
         return effects
 
-    def watermark(self, dial: int, message: Watermark, now: float) -> list[Effect]:
+    def on_leader_watermark(self, dial: int, message: Watermark, now: float) -> list[Effect]:
         """The leader's watermark or log start has moved while our fetch is parked there, so both logs agree."""
         effects: list[Effect] = []
         if dial == self.dial and message.epoch == self.slice.leader_epoch and self._fetching:
             self._leader_watermark, self._leader_start = message.high_watermark, message.log_start
-            self._take_watermark(effects)
+            self._apply_leader_watermark(effects)
         return effects
 
-    def stands(self, dial: int, message: FetchStands) -> None:
+    def on_fetch_parked(self, dial: int, message: FetchStands) -> None:
         """The leader keeps our fetch until it has records. If the leader or its host ends, the lane closes."""
         if dial == self.dial and message.epoch == self.slice.leader_epoch:
             self._answer_by = None
 
     # What became of effects -----------------------------------------------------------------------------------------
 
-    def written(self, end: int, now: float, *, short_sync: bool = False) -> list[Effect]:
+    def on_written(self, end: int, now: float, *, short_sync: bool = False) -> list[Effect]:
         """The payload is appended, and the log ends here now. ``short_sync``: the next fetch may wait for the sync."""
         effects: list[Effect] = []
         if end <= self.end:
@@ -379,7 +379,7 @@ class ReplicaMachine:
         if short_sync and self.durable:
             self._ready = False
         moved: list[Effect] = []
-        self._take_watermark(moved)
+        self._apply_leader_watermark(moved)
         # The fetch goes first, so that the leader can send more while the watermark is recorded.
         self._fetch(effects, now)
         effects += moved
@@ -387,24 +387,24 @@ class ReplicaMachine:
             self._request_sync(effects)
         return effects
 
-    def append_failed(self, now: float) -> list[Effect]:
+    def on_append_failed(self, now: float) -> list[Effect]:
         """The payload was damaged or the disk is full; nothing of it was kept."""
         effects: list[Effect] = []
         # The leader's log start counts all the same: deleted records may be what fills the disk.
-        self._take_watermark(effects)
+        self._apply_leader_watermark(effects)
         self._reconnect(effects, now)
         return effects
 
-    def is_current(self, dial: int) -> bool:
+    def is_current_connection(self, dial: int) -> bool:
         """Whether the lane of this dial is still open."""
         return dial == self.dial and self.connected_now
 
-    def skip_failed(self, now: float) -> None:
+    def on_skip_failed(self, now: float) -> None:
         """The store did not tell the state. The log is as before, and the leader is asked again after a pause."""
         self._skips += 1
-        self._fetch_at = now + pause_s(self._skips, SKIP_S, SKIP_MAX_S)
+        self._fetch_at = now + backoff_delay_s(self._skips, SKIP_S, SKIP_MAX_S)
 
-    def truncated(self, end: int, high_watermark: int, log_start: int, now: float) -> list[Effect]:
+    def on_truncated(self, end: int, high_watermark: int, log_start: int, now: float) -> list[Effect]:
         """The log was truncated or reset, and has these offsets now."""
         self.end, self.high_watermark, self.log_start = end, high_watermark, log_start
         self.synced_end = min(self.synced_end, end)
@@ -420,7 +420,7 @@ class ReplicaMachine:
             self._request_sync(effects)
         return effects
 
-    def synced(self, end: int, now: float) -> list[Effect]:
+    def on_synced(self, end: int, now: float) -> list[Effect]:
         """A ``Sync`` is done: everything below ``end`` would survive a power cut."""
         self._syncing = False
         self.synced_end = min(max(self.synced_end, end), self.end)
@@ -428,12 +428,12 @@ class ReplicaMachine:
         if not self._ready and self.synced_end == self.end:
             self._ready = True
             self._fetch(effects, now)
-        self._report(effects)
+        self._report_durable_end(effects)
         if self.durable:
             self._request_sync(effects)
         return effects
 
-    def trimmed(self, log_start: int) -> None:
+    def on_trimmed(self, log_start: int) -> None:
         """The log begins here now, because of the leader's log start or this log's retention."""
         self.log_start = log_start
         self.high_watermark = max(self.high_watermark, log_start)
@@ -447,7 +447,7 @@ class ReplicaMachine:
         elif not self._ready:
             self._ready = True
             self._fetch(effects, now)
-        self._report(effects)
+        self._report_durable_end(effects)
         return effects
 
     # Inside ---------------------------------------------------------------------------------------------------------
@@ -459,12 +459,12 @@ class ReplicaMachine:
     def _address(peer: Peer | None) -> tuple[str, int] | None:
         return None if peer is None else (peer.host, peer.port)
 
-    def _follow(self, effects: list[Effect], now: float) -> None:
+    def _connect_to_leader(self, effects: list[Effect], now: float) -> None:
         self._redial_at = None
         if self.slice.report_end:
-            effects.append(self._log_report())
+            effects.append(self._build_log_report())
             self._reports += 1
-            self._redial_at = now + pause_s(self._reports, REPORT_S, REPORT_MAX_S)
+            self._redial_at = now + backoff_delay_s(self._reports, REPORT_S, REPORT_MAX_S)
         peer = self._leader()
         if peer is None or not peer.port:
             return
@@ -473,7 +473,7 @@ class ReplicaMachine:
         self._leader_watermark = self._leader_start = self._reported_end = -1
         effects.append(Dial(self.dial, self.slice.leader, peer.host, peer.port))
 
-    def _hang_up(self, effects: list[Effect]) -> None:
+    def _disconnect(self, effects: list[Effect]) -> None:
         if self._dialling or self.connected_now:
             effects.append(Hangup(self.dial))
         self._dialling = self.connected_now = self._fetching = False
@@ -488,18 +488,18 @@ class ReplicaMachine:
             self._soon_until, self._redials = now + REDIAL_SOON_S, 1
         elif not soon or now >= self._soon_until:
             self._redials += 1
-        self._redial_at = now + pause_s(self._redials, REDIAL_S, REDIAL_MAX_S)
+        self._redial_at = now + backoff_delay_s(self._redials, REDIAL_S, REDIAL_MAX_S)
 
     def _reconnect(self, effects: list[Effect], now: float) -> None:
         """Close the lane after an error, and dial again, a little later each time."""
-        self._hang_up(effects)
+        self._disconnect(effects)
         self._schedule_redial(now)
 
     def _fetch(self, effects: list[Effect], now: float) -> None:
         self._fetch_at = None
         if not self.connected_now or self._fetching or not self._ready:
             return
-        if self._rate and self._throttled_until > now:
+        if self._throttle_rate and self._throttled_until > now:
             self._fetch_at = self._throttled_until
             return
         self._fetching = True
@@ -516,7 +516,7 @@ class ReplicaMachine:
             durable_end=self.durable_end,
             log_start=self.log_start,
             high_watermark=self.high_watermark,
-            max_bytes=self._max_bytes(),
+            max_bytes=self._max_fetch_bytes(),
             wait_ms=self.wait_ms,
             partition_epoch=self.slice.partition_epoch,
             may_stand=True,
@@ -525,7 +525,7 @@ class ReplicaMachine:
 
     def _truncate_diverged(self, effects: list[Effect], answer: LogFetched) -> None:
         """Truncate to the diverging epoch's end, or to that of this log's largest epoch not above it, if lower."""
-        epoch, end = self.epochs.end_of(answer.diverging_epoch, self.end)
+        epoch, end = self.epochs.end_offset_for(answer.diverging_epoch, self.end)
         offset = min(answer.diverging_end, self.end, end if epoch >= 0 else self.end)
         if offset <= answer.log_start and answer.log_start > self.log_start:
             # The leader's epochs say nothing about deleted records. The leader's log start may also lie within a batch
@@ -542,7 +542,7 @@ class ReplicaMachine:
         can_lead = self.node in self.slice.isr or self.node in self.slice.elr
         return self.compacted and not can_lead and self.log_start < self.end < answer.high_watermark
 
-    def _out_of_range(self, effects: list[Effect], answer: LogFetched, now: float) -> None:
+    def _on_offset_out_of_range(self, effects: list[Effect], answer: LogFetched, now: float) -> None:
         if self.end < answer.log_start or self.end > answer.end:
             effects.append(Reset(answer.log_start))
         else:
@@ -562,10 +562,10 @@ class ReplicaMachine:
         """Replace a truncation of acknowledged records by a report, until the metadata log has the loss (F4)."""
         first = effects[0] if len(effects) == 1 else None
         if isinstance(first, (Truncate, Reset)) and first.offset < self.acknowledged_end and self.slice.report_loss:
-            effects[0] = self._log_report(lost=(first.offset, max(first.offset, self.high_watermark)))
+            effects[0] = self._build_log_report(lost=(first.offset, max(first.offset, self.high_watermark)))
             self._reconnect(effects, now)
 
-    def _log_report(self, lost: tuple[int, int] | None = None) -> LogReport:
+    def _build_log_report(self, lost: tuple[int, int] | None = None) -> LogReport:
         return LogReport(
             topic_id=self.slice.topic_id,
             partition=self.slice.partition,
@@ -575,7 +575,7 @@ class ReplicaMachine:
             lost=lost,
         )
 
-    def _take_watermark(self, effects: list[Effect]) -> None:
+    def _apply_leader_watermark(self, effects: list[Effect]) -> None:
         high_watermark = min(self._leader_watermark, self.end)
         if high_watermark > self.high_watermark:
             self.high_watermark = high_watermark
@@ -589,7 +589,7 @@ class ReplicaMachine:
             self._syncing = True
             effects.append(Sync())
 
-    def _report(self, effects: list[Effect]) -> None:
+    def _report_durable_end(self, effects: list[Effect]) -> None:
         if self.connected_now and self.durable_end > self._reported_end >= 0:
             self._send_persisted(effects)
 
@@ -606,19 +606,19 @@ class ReplicaMachine:
     # The throttle ---------------------------------------------------------------------------------------------------
 
     @property
-    def _rate(self) -> int:
+    def _throttle_rate(self) -> int:
         throttle = self.slice.throttle
         return throttle if throttle and self.node not in self.slice.isr else 0
 
     def _charge_throttle(self, size: int, now: float) -> None:
-        rate = self._rate
+        rate = self._throttle_rate
         if rate:
             self._throttled_until = max(self._throttled_until, now - BURST_S) + size / rate
 
-    def _max_bytes(self) -> int:
-        rate = self._rate
+    def _max_fetch_bytes(self) -> int:
+        rate = self._throttle_rate
         return min(self.max_bytes, max(int(rate * BURST_S), 1)) if rate else self.max_bytes
 
 
-def _earlier(first: float | None, second: float | None) -> float | None:
+def _earlier_deadline(first: float | None, second: float | None) -> float | None:
     return second if first is None or (second is not None and second < first) else first

@@ -39,20 +39,22 @@ class Readers:
         follows = machine.connected_now and machine.node in machine.slice.isr
         for lane, (request, watch) in list(self._waiting.items()):
             if not follows or watch.epoch != machine.slice.leader_epoch:
-                self._answer(lane, request, _refusal(f"not in sync with the leader of epoch {watch.epoch}"))
+                self._reply_to_watch(
+                    lane, request, _not_leader_response(f"not in sync with the leader of epoch {watch.epoch}")
+                )
             elif self._told.get(lane) != offsets:
                 self._told[lane] = offsets
                 try:
-                    self._answer(lane, request, state_of(log, watch.epoch))
+                    self._reply_to_watch(lane, request, follower_log_state(log, watch.epoch))
                 except StorageError as error:
-                    self._answer(lane, request, _refusal(str(error)))
+                    self._reply_to_watch(lane, request, _not_leader_response(str(error)))
 
-    def dismiss(self) -> None:
+    def disconnect_all(self) -> None:
         """End all watches, because the log was truncated. What the gateways know of its files is void."""
         for lane in list(self._told):
             lane.close("the follower has truncated its log")
 
-    def _answer(self, lane: Lane, request: int, answer: Advanced | Refused) -> None:
+    def _reply_to_watch(self, lane: Lane, request: int, answer: Advanced | Refused) -> None:
         self._waiting.pop(lane, None)
         lane.reply(request, answer)
 
@@ -61,9 +63,9 @@ class Readers:
         self._told.pop(lane, None)
 
 
-def state_of(log: Log, epoch: int) -> Advanced:
+def follower_log_state(log: Log, epoch: int) -> Advanced:
     """The state of a follower's log. Raises ``StorageError``."""
-    # ``Watermark.position`` would make the log remember the end of each batch, also after the last reader has left.
+    # ``Watermark.file_position`` would make the log remember the end of each batch, also after the last reader has left.
     segment, position = log.position_of(log.high_watermark)
     unstable = log.last_stable_offset < log.high_watermark
     stable_segment, stable_position = log.watermark.stable_position() if unstable else (-1, -1)
@@ -83,5 +85,5 @@ def state_of(log: Log, epoch: int) -> Advanced:
     )
 
 
-def _refusal(reason: str) -> Refused:
+def _not_leader_response(reason: str) -> Refused:
     return Refused(code=NotLeaderOrFollowerError.code, reason=reason)

@@ -32,7 +32,7 @@ class Authorizer:
         # A copy, because a Coordinator may ask from a thread while the ACLs change.
         self._prefix_lengths = {len(name) for _, pattern_type, name in list(image.acls) if pattern_type == PREFIXED}
 
-    def fits(self, image: SecurityImage) -> bool:
+    def is_current_for(self, image: SecurityImage) -> bool:
         """Whether this authorizer was made for the image as it is now."""
         return image is self._image and image.version == self._version
 
@@ -46,7 +46,7 @@ class Authorizer:
         if not tables:
             return self._allow_if_no_acl
         allowed = False
-        for acl in _of_client(tables, principal, host):
+        for acl in _acls_for_client(tables, principal, host):
             named = acl.operation in (operation, Operation.ALL)
             if acl.permission == Permission.ALLOW:
                 allowed |= named or acl.operation in _IMPLIED_BY.get(operation, ())
@@ -54,13 +54,13 @@ class Authorizer:
                 return False
         return allowed
 
-    def allows_some(self, principal: str, host: str, operation: int, kind: int) -> bool:
+    def allows_any_resource(self, principal: str, host: str, operation: int, kind: int) -> bool:
         """Whether the client may do this with at least one resource of the type (KIP-679). Reads all ACLs."""
         # Only wildcards apply to the empty name, so the empty name stands for the resources without ACLs of their own.
         if self.allows(principal, host, operation, kind, ""):
             return True
         tables = (table for pattern, table in self._image.acls.items() if pattern[0] == kind)
-        acls = [acl for acl in _of_client(tables, principal, host) if acl.operation in (operation, Operation.ALL)]
+        acls = [acl for acl in _acls_for_client(tables, principal, host) if acl.operation in (operation, Operation.ALL)]
         denied = {(acl.pattern_type, acl.name) for acl in acls if acl.permission == Permission.DENY}
         prefixes = tuple(name for pattern_type, name in denied if pattern_type == PREFIXED)
         return (LITERAL, WILDCARD) not in denied and any(
@@ -68,15 +68,15 @@ class Authorizer:
         )
 
 
-def _of_client(tables: Iterable[dict[str, set[Acl]]], principal: str, host: str) -> Iterator[Acl]:
+def _acls_for_client(tables: Iterable[dict[str, set[Acl]]], principal: str, host: str) -> Iterator[Acl]:
     for table in tables:
         for acl in (*table.get(principal, ()), *table.get(EVERY_USER, ())):
-            if acl.host in (WILDCARD, host) or _within(host, acl.host):
+            if acl.host in (WILDCARD, host) or _is_in_network(host, acl.host):
                 yield acl
 
 
 @lru_cache(maxsize=4096)
-def _within(host: str, network: str) -> bool:
+def _is_in_network(host: str, network: str) -> bool:
     """Whether the address is in the network, or is the same address. Java writes ::1 as 0:0:0:0:0:0:0:1."""
     try:
         return ipaddress.ip_address(host.removeprefix("::ffff:")) in ipaddress.ip_network(network, strict=False)
@@ -96,20 +96,20 @@ class AclFilter(msgspec.Struct, frozen=True, gc=False):
     permission: int
 
     @property
-    def names_pattern(self) -> bool:
+    def is_exact_pattern(self) -> bool:
         """Whether the filter selects ACLs of one pattern only, which are found without a scan."""
         exact = self.pattern_type in (LITERAL, PREFIXED)
         return exact and self.name is not None and self.resource_type != ResourceType.ANY
 
-    def select(self, image: SecurityImage) -> list[Acl]:
+    def matching_acls(self, image: SecurityImage) -> list[Acl]:
         """The selected ACLs, sorted."""
-        return sorted(acl for some in self.scan(image) for acl in some)
+        return sorted(acl for some in self.scan_matching_acls(image) for acl in some)
 
-    def scan(self, image: SecurityImage) -> Iterator[list[Acl]]:
+    def scan_matching_acls(self, image: SecurityImage) -> Iterator[list[Acl]]:
         """The selected ACLs in small groups, some of them empty. The image may change between two groups."""
         named = (self.resource_type, self.pattern_type, self.name or "")
-        for pattern in [named] if self.names_pattern else list(image.acls):
-            if not self._selects(*pattern):
+        for pattern in [named] if self.is_exact_pattern else list(image.acls):
+            if not self._matches_resource(*pattern):
                 yield []
                 continue
             table = image.acls.get(pattern, {})
@@ -122,7 +122,7 @@ class AclFilter(msgspec.Struct, frozen=True, gc=False):
                     and self.permission in (Permission.ANY, acl.permission)
                 ]
 
-    def _selects(self, kind: int, pattern_type: int, name: str) -> bool:
+    def _matches_resource(self, kind: int, pattern_type: int, name: str) -> bool:
         if self.resource_type not in (ResourceType.ANY, kind):
             return False
         if self.pattern_type != PatternType.MATCH:

@@ -50,7 +50,7 @@ class _Reader:
         self.at = 0
         self._items = 0
 
-    def _take(self, size: int) -> bytes:
+    def _read_exactly(self, size: int) -> bytes:
         end = self.at + size
         if end > len(self.data):
             raise ValueError(f"{size} bytes from byte {self.at} on do not fit into {len(self.data)} bytes")
@@ -58,12 +58,12 @@ class _Reader:
         return taken
 
     def int16(self) -> int:
-        return int.from_bytes(self._take(2), "big", signed=True)
+        return int.from_bytes(self._read_exactly(2), "big", signed=True)
 
     def int32(self) -> int:
-        return int.from_bytes(self._take(4), "big", signed=True)
+        return int.from_bytes(self._read_exactly(4), "big", signed=True)
 
-    def count(self, least: int) -> int:
+    def read_array_length(self, least: int) -> int:
         """The length of an array whose items take ``least`` bytes or more each."""
         count = self.int32()
         if count < 0 or count * least > len(self.data) - self.at:
@@ -73,25 +73,25 @@ class _Reader:
             raise ValueError(f"{self._items} topics and partitions; {ITEMS_MAX} are allowed")
         return count
 
-    def string(self) -> str | None:
+    def read_string(self) -> str | None:
         length = self.int16()
-        return None if length < 0 else self._take(length).decode()
+        return None if length < 0 else self._read_exactly(length).decode()
 
-    def name(self) -> str:
-        name = self.string()
+    def read_topic_name(self) -> str:
+        name = self.read_string()
         if name is None:
             raise ValueError("a topic without a name")
         return name
 
-    def blob(self) -> bytes:
+    def read_bytes(self) -> bytes:
         length = self.int32()
-        return b"" if length < 0 else self._take(length)
+        return b"" if length < 0 else self._read_exactly(length)
 
-    def partitions(self) -> list[TopicPartition]:
+    def read_partitions(self) -> list[TopicPartition]:
         found = []
-        for _ in range(self.count(6)):
-            topic = self.name()
-            found += [(topic, self.int32()) for _ in range(self.count(4))]
+        for _ in range(self.read_array_length(6)):
+            topic = self.read_topic_name()
+            found += [(topic, self.int32()) for _ in range(self.read_array_length(4))]
         return found
 
 
@@ -99,7 +99,7 @@ def subscribed_topics(metadata: bytes) -> list[str]:
     """The topics of a subscription, whatever follows them. Raises ``ValueError`` if it is malformed."""
     reader = _Reader(metadata)
     reader.int16()
-    return [reader.name() for _ in range(reader.count(2))]
+    return [reader.read_topic_name() for _ in range(reader.read_array_length(2))]
 
 
 def read_subscription(metadata: bytes) -> Subscription:
@@ -108,11 +108,11 @@ def read_subscription(metadata: bytes) -> Subscription:
     version = reader.int16()
     if version < 0:
         raise ValueError(f"a subscription cannot have version {version}")
-    topics = [reader.name() for _ in range(reader.count(2))]
-    reader.blob()
-    owned = reader.partitions() if version >= OWNED_SINCE else []
+    topics = [reader.read_topic_name() for _ in range(reader.read_array_length(2))]
+    reader.read_bytes()
+    owned = reader.read_partitions() if version >= OWNED_SINCE else []
     generation = reader.int32() if version >= GENERATION_SINCE else -1
-    rack = reader.string() if version >= RACK_SINCE else None
+    rack = reader.read_string() if version >= RACK_SINCE else None
     return Subscription(version, topics, owned, generation, rack)
 
 
@@ -122,7 +122,7 @@ def read_assignment(data: bytes) -> Assignment:
         return Assignment([])
     reader = _Reader(data)
     reader.int16()
-    return Assignment(reader.partitions(), reader.blob())
+    return Assignment(reader.read_partitions(), reader.read_bytes())
 
 
 def read_assigned_topics(data: bytes) -> dict[str, list[int]]:
@@ -134,31 +134,35 @@ def read_assigned_topics(data: bytes) -> dict[str, list[int]]:
     return topics
 
 
-def _string(text: str) -> bytes:
+def _encode_string(text: str) -> bytes:
     data = text.encode()
     return struct.pack(">h", len(data)) + data
 
 
-def _partitions(partitions: Iterable[TopicPartition]) -> bytes:
+def _encode_partitions(partitions: Iterable[TopicPartition]) -> bytes:
     grouped: dict[str, list[int]] = {}
     for topic, number in sorted(partitions):
         grouped.setdefault(topic, []).append(number)
-    rows = [_string(topic) + struct.pack(f">i{len(some)}i", len(some), *some) for topic, some in grouped.items()]
+    rows = [_encode_string(topic) + struct.pack(f">i{len(some)}i", len(some), *some) for topic, some in grouped.items()]
     return struct.pack(">i", len(rows)) + b"".join(rows)
 
 
 def write_assignment(version: int, partitions: Iterable[TopicPartition]) -> bytes:
     """The bytes of an assignment, for a member whose subscription has this version."""
     head = struct.pack(">h", min(version, ASSIGNMENT_VERSION_MAX))
-    return head + _partitions(partitions) + struct.pack(">i", -1)
+    return head + _encode_partitions(partitions) + struct.pack(">i", -1)
 
 
-def by_id(partitions: Iterable[TopicPartition], known: Mapping[str, tuple[str, int]]) -> set[tuple[str, int]]:
+def topic_names_to_ids(
+    partitions: Iterable[TopicPartition], known: Mapping[str, tuple[str, int]]
+) -> set[tuple[str, int]]:
     """The partitions by their topics' ids; those of topics that are gone are left out."""
     return {(known[topic][0], number) for topic, number in partitions if topic in known}
 
 
-def by_name(partitions: Iterable[tuple[str, int]], known: Mapping[str, tuple[str, int]]) -> list[TopicPartition]:
+def topic_ids_to_names(
+    partitions: Iterable[tuple[str, int]], known: Mapping[str, tuple[str, int]]
+) -> list[TopicPartition]:
     """The partitions by their topics' names; those of topics that are gone are left out."""
     names = {topic_id: name for name, (topic_id, _) in known.items()}
     return [(names[topic_id], number) for topic_id, number in partitions if topic_id in names]

@@ -25,7 +25,7 @@ class ExpiryDelay:
         """Begin the delay now."""
         self.until = mono + self._delay_s
 
-    def read_clocks(self, mono: float, wall_ms: int) -> float:
+    def update_remaining_delay(self, mono: float, wall_ms: int) -> float:
         """Begin the delay if the time of day has jumped ahead. Returns the seconds of the delay that are left."""
         before, self._difference_s = self._difference_s, wall_ms / 1000 - mono
         if self._difference_s > before + JUMP_S:

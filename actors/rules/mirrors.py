@@ -11,7 +11,7 @@ from ..metadata.image import MetadataImage, Topic
 from ..metadata.mirrors import MirrorChanged
 
 
-def check_level(image: MetadataImage) -> None:
+def check_feature_level(image: MetadataImage) -> None:
     """Raises ``UnsupportedVersionError`` while a node may run that cannot read the records of mirrors."""
     if not image.features.get(MIRROR_VERSION):
         raise UnsupportedVersionError(f"mirrors are off: upgrade all nodes, then finalise {MIRROR_VERSION}=1")
@@ -27,22 +27,22 @@ def check_options(image: MetadataImage, change: Change) -> None:
         raise InvalidRequestError("a mirror cannot exclude topics or follow the source's start yet: upgrade all nodes")
 
 
-def mirror_named(image: MetadataImage, name: str) -> MirrorChanged:
+def require_mirror(image: MetadataImage, name: str) -> MirrorChanged:
     """The mirror of this name. Raises ``ResourceNotFoundError``."""
     if name in image.mirrors:
         return image.mirrors[name]
     advice = "`logeion mirror ls` lists the mirrors"
-    if copies_of(image, name):
+    if mirrored_topics(image, name):
         advice = f"its topics stay read-only until you create and promote it, or remove their setting {MARK}"
     raise ResourceNotFoundError(f"there is no mirror {name!r}: {advice}")
 
 
-def copies_of(image: MetadataImage, name: str) -> list[Topic]:
+def mirrored_topics(image: MetadataImage, name: str) -> list[Topic]:
     """The topics of this mirror. An earlier mirror of its name may have marked others, too."""
     mirror = image.mirrors.get(name)
-    return [topic for topic in marked_by(image, name) if mirror is None or mirror.definition.selects(topic.name)]
+    return [topic for topic in topics_marked_by(image, name) if mirror is None or mirror.definition.selects(topic.name)]
 
 
-def marked_by(image: MetadataImage, name: str) -> list[Topic]:
+def topics_marked_by(image: MetadataImage, name: str) -> list[Topic]:
     """The topics that are marked as copies of a mirror of this name."""
     return [topic for topic in image.topics.values() if image.configs_of("topic", topic.name).get(MARK) == name]

@@ -59,7 +59,7 @@ class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
     overtake: bool = False
 
     @classmethod
-    def of(cls, configs: Mapping[str, str]) -> QueueSettings:
+    def from_configs(cls, configs: Mapping[str, str]) -> QueueSettings:
         """The settings of a group on which these keys were set. The Controller has checked the values."""
         values: dict[str, str | int | bool] = {}
         for key, kind in _TYPES.items():
@@ -73,7 +73,7 @@ class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
         return self.isolation_level.lower() == "read_committed"
 
     @property
-    def overtakes(self) -> bool:
+    def limits_by_lock_count(self) -> bool:
         """Whether ``locks_max`` counts locked records. Otherwise it is Kafka's span of offsets from the start on."""
         return self.overtake or self.retry_delay_ms > 0
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from functools import partial
 
-from logeion.log.batches.admission import refusal
-from logeion.log.batches.bodies import UNREADABLE, check_count, with_body
+from logeion.log.batches.admission import rejected_records_error
+from logeion.log.batches.bodies import UNREADABLE, check_record_count, with_decompressed_body
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Data
 from logeion.log.steps import Steps
@@ -18,7 +18,7 @@ from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import InvalidRecordError, KafkaError
 from logeion.wire.record_walk import PAGE_ITEMS
-from logeion.wire.spans import pages
+from logeion.wire.spans import iter_record_pages
 from logeion.wire.varints import get_varint
 
 # The maximum number of records that a refusal names.
@@ -31,23 +31,27 @@ _KEY_HEADER, _VALUE_HEADER = memoryview(KEY_HEADER.encode()), memoryview(VALUE_H
 _NO_HEADERS: dict[str, memoryview | None] = {}
 
 
-def walk(
+def validate_batch(
     batch: Data, header: BatchHeader, config: LogConfig, parts: Collection[str], check: Check
 ) -> Steps[KafkaError | None]:
     """The batch's refusal; None if these parts of all its records pass the check. A null key or value passes."""
     try:
-        check_count(header, config)
-        return (yield from with_body(batch, header, config, partial(_walk, header, parts, check)))
+        check_record_count(header, config)
+        return (
+            yield from with_decompressed_body(batch, header, config, partial(_validate_records, header, parts, check))
+        )
     except UNREADABLE as error:
         return InvalidRecordError(f"the records cannot be read: {error}")
 
 
-def _walk(header: BatchHeader, parts: Collection[str], check: Check, body: memoryview) -> Steps[KafkaError | None]:
+def _validate_records(
+    header: BatchHeader, parts: Collection[str], check: Check, body: memoryview
+) -> Steps[KafkaError | None]:
     named: list[tuple[int, str]] = []
     number = refused = 0
-    for page in pages(body, header):
+    for page in iter_record_pages(body, header):
         for _, _, key, _, at, _ in page:
-            value, at = _sized(body, _sized(body, at)[1])
+            value, at = _read_length_prefixed(body, _read_length_prefixed(body, at)[1])
             headers = (yield from _schema_headers(body, at)) if body[at] else _NO_HEADERS
             for part in parts:
                 try:
@@ -60,7 +64,7 @@ def _walk(header: BatchHeader, parts: Collection[str], check: Check, body: memor
                     break
             number += 1
         yield None
-    return refusal(InvalidRecordError, named, refused, number) if refused else None
+    return rejected_records_error(InvalidRecordError, named, refused, number) if refused else None
 
 
 def _schema_headers(body: memoryview, at: int) -> Steps[dict[str, memoryview | None]]:
@@ -68,8 +72,8 @@ def _schema_headers(body: memoryview, at: int) -> Steps[dict[str, memoryview | N
     found = {}
     count, at = get_varint(body, at)
     for done in range(1, count + 1):
-        name, at = _sized(body, at)
-        value, at = _sized(body, at)
+        name, at = _read_length_prefixed(body, at)
+        value, at = _read_length_prefixed(body, at)
         if name in (_KEY_HEADER, _VALUE_HEADER):
             found["key" if name == _KEY_HEADER else "value"] = value
         if not done % PAGE_ITEMS:
@@ -77,7 +81,7 @@ def _schema_headers(body: memoryview, at: int) -> Steps[dict[str, memoryview | N
     return found
 
 
-def _sized(body: memoryview, at: int) -> tuple[memoryview | None, int]:
-    """The bytes behind the length at this position, and their end. ``pages`` has checked the lengths."""
+def _read_length_prefixed(body: memoryview, at: int) -> tuple[memoryview | None, int]:
+    """The bytes behind the length at this position, and their end. ``iter_record_pages`` has checked the lengths."""
     size, at = get_varint(body, at)
     return (None, at) if size < 0 else (body[at : at + size], at + size)

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-# Seconds between two calls of ``grow_older``, and the number of calls after which a producer's refusals are forgotten.
+# Seconds between two calls of ``age_and_expire``, and the number of calls after which a producer's refusals are forgotten.
 # Calls are counted, not time: while this process is paused, nothing is forgotten.
 AGE_S = 1.0
 AGES = 5
@@ -38,7 +38,7 @@ class _Refused:
         self.sequences: set[int] = set()
 
 
-def _follows(sequence: int, other: int) -> bool:
+def _is_later_sequence(sequence: int, other: int) -> bool:
     """Whether a producer sends ``sequence`` after ``other``."""
     return 0 < (sequence - other) % SEQUENCES < SEQUENCES // 2
 
@@ -52,7 +52,7 @@ class Refusals:
     def __len__(self) -> int:
         return len(self._refused)
 
-    def note(self, producer: Producer, sequence: int) -> None:
+    def record_refusal(self, producer: Producer, sequence: int) -> None:
         """The batch of this producer that begins with this sequence was refused.
 
         Refused batches that follow it are forgotten. They were refused earlier, so when the client sends them again,
@@ -60,13 +60,13 @@ class Refusals:
         """
         entry = self._refused.setdefault(producer, _Refused())
         entry.age = 0
-        entry.sequences = {refused for refused in entry.sequences if not _follows(refused, sequence)}
+        entry.sequences = {refused for refused in entry.sequences if not _is_later_sequence(refused, sequence)}
         if len(entry.sequences) < SEQUENCES_MAX:
             entry.sequences.add(sequence)
         if len(self._refused) > PRODUCERS_MAX:
             del self._refused[next(iter(self._refused))]
 
-    def behind(self, producer: Producer, sequence: int) -> bool:
+    def must_refuse(self, producer: Producer, sequence: int) -> bool:
         """Whether this batch must be refused: the client sent it after a refused one, before it could know of that.
 
         The caller notes that refusal, too.
@@ -78,16 +78,16 @@ class Refusals:
             del self._refused[producer]
             return False
         # If only later batches were refused, on a connection that the client has given up, this is the oldest it has.
-        return self.before(producer, sequence)
+        return self.has_earlier_refusal(producer, sequence)
 
-    def before(self, producer: Producer, sequence: int) -> bool:
+    def has_earlier_refusal(self, producer: Producer, sequence: int) -> bool:
         """Whether an earlier batch of this producer was refused; asked for a batch that was accepted and held."""
         entry = self._refused.get(producer)
         if entry is None:
             return False
-        return any(_follows(sequence, refused) for refused in entry.sequences)
+        return any(_is_later_sequence(sequence, refused) for refused in entry.sequences)
 
-    def grow_older(self) -> None:
+    def age_and_expire(self) -> None:
         """Count one more ``AGE_S`` without a new refusal, and forget producers that have reached ``AGES``."""
         for producer, entry in list(self._refused.items()):
             entry.age += 1

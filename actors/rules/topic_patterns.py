@@ -15,7 +15,7 @@ LENGTH_MAX = 32_767
 MEMORY_MAX = 256 * 1024
 
 
-def compiled(pattern: str) -> Any:
+def compile_pattern(pattern: str) -> Any:
     """The compiled pattern, which has ``fullmatch``; raises ValueError that says what is wrong with the pattern."""
     if len(pattern) > LENGTH_MAX:
         raise ValueError(f"a pattern of {len(pattern)} characters, {LENGTH_MAX} are allowed")
@@ -38,7 +38,7 @@ class Patterns:
         self._found: dict[str, frozenset[str]] = {}
         self._topics: Collection[str] = ()
 
-    def matching(self, pattern: str, topics: Collection[str]) -> frozenset[str]:
+    def matching_topics(self, pattern: str, topics: Collection[str]) -> frozenset[str]:
         """Those of ``topics`` that the pattern matches as a whole; none for a pattern that is not valid.
 
         When the topics change, pass a new collection: the same collection object is not read again.
@@ -51,17 +51,17 @@ class Patterns:
         return found
 
     def _match(self, pattern: str, topics: Collection[str]) -> frozenset[str]:
-        for _ in self.learn(pattern, topics):
+        for _ in self.match_new_topics(pattern, topics):
             pass
         return frozenset(filter(self._seen.get(pattern, {}).get, topics))
 
-    def learn(self, pattern: str, topics: Collection[str]) -> Iterator[None]:
-        """Match the topics that are new for this pattern, one in each step. After that ``matching`` is quick."""
+    def match_new_topics(self, pattern: str, topics: Collection[str]) -> Iterator[None]:
+        """Match the topics that are new for this pattern, one in each step. After that ``matching_topics`` is quick."""
         before = self._seen.get(pattern, {})
         if all(map(before.__contains__, topics)):
             return
         try:
-            expression = compiled(pattern)
+            expression = compile_pattern(pattern)
         except ValueError:
             # An older release accepted this pattern. The member keeps the topics that it names.
             return
@@ -71,7 +71,7 @@ class Patterns:
             yield
         self._seen[pattern] = seen
 
-    def keep(self, patterns: Iterable[str]) -> None:
+    def retain_only(self, patterns: Iterable[str]) -> None:
         """Forget all patterns but these."""
         kept = set(patterns)
         self._seen = {pattern: seen for pattern, seen in self._seen.items() if pattern in kept}

@@ -26,7 +26,7 @@ from logeion.log.disk import loop_guard
 from .. import messages as m
 from ..lanes.buffers import pool
 from ..lanes.cluster_tls import ClusterTls
-from ..lanes.lane import introduce, socket_path
+from ..lanes.lane import set_process_hello, socket_path
 from ..lanes.lane_table import LaneTable
 from ..messages.exit_codes import EXIT_CRASH
 from ..settings.config import Config
@@ -65,7 +65,7 @@ class ActorProcess(Actor):
     def __init__(self, capabilities: object = None, requirements: dict[str, bytes] | None = None) -> None:
         assert requirements is not None
         self._spec = ActorSpec.decode(requirements["spec"])
-        self._signals, waker = host.wake_pipe()
+        self._signals, waker = host.open_wakeup_pipe()
         _reserve_descriptors(self._signals)
         self._loop = new_loop()
         self._stopping = False
@@ -81,8 +81,8 @@ class ActorProcess(Actor):
     def _set_identity(self) -> None:
         """Give the process the spec's identity: in log lines, in its title and on lanes."""
         set_up_logging(Config.decode(self._spec.config).log, self._spec.actor)
-        host.set_title(self._spec.title)
-        introduce(self._spec.hello())
+        host.set_process_title(self._spec.process_title)
+        set_process_hello(self._spec.build_hello())
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> None:
         """Ignore Thespian's own messages. The actor gets its messages on lanes."""
@@ -96,24 +96,24 @@ class ActorProcess(Actor):
         try:
             supervisor = SupervisorEnd(loop, self._spec.run_dir, self._on_supervisor_message)
             config = Config.decode(self._spec.config)
-            pool.limit = config.memory().free_buffers(reserve.worker_count(config))
-            path, tls = socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config)
-            lane_table = reserve.retrying(config.node.data_dir, lambda: LaneTable(loop, path, tls))
+            pool.limit = config.memory_budget().free_buffer_bytes(reserve.worker_count(config))
+            path, tls = socket_path(self._spec.run_dir, self._spec.process_socket_name), ClusterTls.from_config(config)
+            lane_table = reserve.retry_on_full_disk(config.node.data_dir, lambda: LaneTable(loop, path, tls))
             system = System(loop, config, lane_table)
-            self._shell = shell_class(self._spec.kind)(self._spec, system, supervisor.tell)
+            self._shell = shell_class(self._spec.kind)(self._spec, system, supervisor.send)
             self._shell.debug_requests = DebugRequests(self._shell)
-            self._shell.spawn(self._shell.live())
+            self._shell.spawn(self._shell.start_and_report())
             loop.add_reader(self._signals, self._on_signals)
             GarbageCollector(loop, serves_clients=self._shell.serves_clients)
             if self._shell.serves_clients:
-                loop_guard.watch()
+                loop_guard.forbid_sync_in_thread()
             loop.run_forever()
         except BaseException as error:
             log.critical("actor ends actor=%s error=%s", self._spec.actor, error, exc_info=error)
         os._exit(EXIT_CRASH)
 
     def _on_supervisor_message(self, message: m.AnyMessage) -> None:
-        self._shell.on_supervisor(message)
+        self._shell.on_supervisor_message(message)
 
     def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception") or RuntimeError(context.get("message"))
@@ -122,4 +122,4 @@ class ActorProcess(Actor):
     def _on_signals(self) -> None:
         if signal.SIGTERM in os.read(self._signals, 4096) and not self._stopping:
             self._stopping = True
-            self._shell.spawn(self._shell.leave())
+            self._shell.spawn(self._shell.stop_and_exit())

@@ -9,7 +9,7 @@ from typing import NoReturn, TypeVar
 
 from logeion.wire.errors import FencedLeaderEpochError, NotLeaderOrFollowerError, UnknownServerError
 
-from ..lanes.kept_lane import reach
+from ..lanes.kept_lane import dial_until_accepted
 from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, RefusedError, socket_path
 from ..lanes.suspicion import Suspicion
 from ..messages import Message, leader_socket
@@ -37,7 +37,7 @@ class CompanionShell(Shell):
 
     def __init__(self, spec: CompanionSpec, system: System) -> None:
         super().__init__(spec, system)
-        self.suspicion: Suspicion = Suspicion(self.loop, self.tell_node)
+        self.suspicion: Suspicion = Suspicion(self.loop, self.send_to_node)
 
     async def stop(self) -> None:
         """Stop listening. Everything that was answered is in the log already."""
@@ -47,7 +47,7 @@ class CompanionShell(Shell):
     @cached_property
     def limit_reports(self) -> LimitReports:
         """Made at the first use, because most companions need none."""
-        return LimitReports(self.loop, self.tell_node)
+        return LimitReports(self.loop, self.send_to_node)
 
     @cached_property
     def start_deadline(self) -> float:
@@ -67,9 +67,9 @@ class CompanionShell(Shell):
         dial = partial(self.system.dial, path, on_message=on_message, on_closed=self._on_lane_closed)
         try:
             async with asyncio.timeout_at(self.start_deadline):
-                return await reach(dial, self._has_same_epoch, longest_s=RETRY_S)
+                return await dial_until_accepted(dial, self._has_same_epoch, longest_s=RETRY_S)
         except TimeoutError as error:
-            self.lost(f"{name} of epoch {self.spec.epoch} does not answer", error)
+            self.on_leader_lost(f"{name} of epoch {self.spec.epoch} does not answer", error)
 
     def _has_same_epoch(self, lane: Lane) -> bool:
         """Whether the actor at the other end has the epoch of this start. A later one ends this actor."""
@@ -78,14 +78,16 @@ class CompanionShell(Shell):
         if peer.epoch == self.spec.epoch:
             return True
         if (peer.epoch or -1) > self.spec.epoch:
-            self.lost(f"epoch {self.spec.epoch} is over, {peer.actor} has {peer.epoch}")
+            self.on_leader_lost(f"epoch {self.spec.epoch} is over, {peer.actor} has {peer.epoch}")
         lane.on_closed = None
         return False
 
     def _on_lane_closed(self, lane: Lane, reason: str) -> None:
-        self.lost(f"the lane to {lane.peer.actor if lane.peer is not None else 'nobody yet'} closed: {reason}")
+        self.on_leader_lost(
+            f"the lane to {lane.peer.actor if lane.peer is not None else 'nobody yet'} closed: {reason}"
+        )
 
-    def lost(self, reason: str, cause: object = None) -> NoReturn:
+    def on_leader_lost(self, reason: str, cause: object = None) -> NoReturn:
         """End the actor, because its partition or index is in doubt. Node starts the next incarnation.
 
         ``cause`` is the error or the wrong answer, if any. A peer that ends or resigns logs its own failure.
@@ -98,15 +100,15 @@ class CompanionShell(Shell):
     def fail(self, error: BaseException, *, starting: bool = False) -> NoReturn:
         """A leader that resigns or ends during a request is no failure of its companion."""
         if isinstance(error, LaneError):
-            self.lost(str(error), error)
+            self.on_leader_lost(str(error), error)
         super().fail(error, starting=starting)
 
-    async def ask(self, lane: Lane, message: Message, expected: type[Reply]) -> Reply:
+    async def request_or_exit(self, lane: Lane, message: Message, expected: type[Reply]) -> Reply:
         """The answer to a request of the start. The actor ends if no answer comes."""
         try:
             reply = await lane.request(message, timeout_s=max(0.1, self.start_deadline - self.loop.time()))
         except LaneError as error:
-            self.lost(f"{type(message).__name__} was not answered: {error}", error)
+            self.on_leader_lost(f"{type(message).__name__} was not answered: {error}", error)
         if not isinstance(reply, expected):
             raise UnknownServerError(f"{type(reply).__name__} came where {expected.__name__} was due")
         return reply

@@ -32,7 +32,7 @@ def open_store(settings: TieringSection) -> ObjectStore:
     timeout_s = settings.timeout_ms / 1000
     if settings.url.startswith("file://"):
         return DirectoryStore(Path(settings.url.removeprefix("file://")), timeout_s)
-    return S3Store(settings.url, partial(_access, settings), timeout_s)
+    return S3Store(settings.url, partial(_load_s3_access, settings), timeout_s)
 
 
 def check_store_settings(settings: TieringSection) -> None:
@@ -40,7 +40,7 @@ def check_store_settings(settings: TieringSection) -> None:
     if settings.url.startswith("s3://"):
         if importlib.util.find_spec("obstore") is None:
             raise ConfigError(f"tiering.url: {NO_EXTRA}")
-        _access(settings)
+        _load_s3_access(settings)
 
 
 def check_store(settings: TieringSection) -> None:
@@ -52,13 +52,15 @@ def check_store(settings: TieringSection) -> None:
         raise ConfigError(f"tiering.url: {error}") from None
 
 
-def _access(settings: TieringSection) -> Access:
+def _load_s3_access(settings: TieringSection) -> Access:
     keys = None
     if settings.keys_file:
         where = f"tiering.keys_file {settings.keys_file}"
-        keys = _keys(_assignments(read_file("tiering.keys_file", settings.keys_file, secret=True), where), where)
+        keys = _parse_credentials(
+            _parse_env_file(read_file("tiering.keys_file", settings.keys_file, secret=True), where), where
+        )
     elif os.environ.get(ACCESS_KEY) or os.environ.get(SECRET_KEY):
-        keys = _keys(os.environ, "the environment")
+        keys = _parse_credentials(os.environ, "the environment")
     elif not settings.cloud_keys:
         raise ConfigError(
             f"there are no keys for {settings.url}: set tiering.keys_file, or {ACCESS_KEY} and {SECRET_KEY}; "
@@ -68,7 +70,7 @@ def _access(settings: TieringSection) -> Access:
     return Access(keys, settings.endpoint.rstrip("/"), settings.region, authorities)
 
 
-def _assignments(data: bytes, where: str) -> dict[str, str]:
+def _parse_env_file(data: bytes, where: str) -> dict[str, str]:
     """The variables of an environment file, or of an AWS credentials file with one profile."""
     encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
     found = [match for line in data.decode(encoding, "replace").splitlines() if (match := _ASSIGNMENT.fullmatch(line))]
@@ -78,7 +80,7 @@ def _assignments(data: bytes, where: str) -> dict[str, str]:
     return values
 
 
-def _keys(values: Mapping[str, str], where: str) -> Keys:
+def _parse_credentials(values: Mapping[str, str], where: str) -> Keys:
     given = {name: values.get(name, "").strip() for name in (ACCESS_KEY, SECRET_KEY, TOKEN)}
     for name, value in given.items():
         if not value and name != TOKEN:

@@ -48,7 +48,7 @@ class ResidentSystem(System):
         self._pool = pool
         self._threads: list[SharedThreads] = []
 
-    def threads(self, most: int, name: str) -> Executor:
+    def create_executor(self, most: int, name: str) -> Executor:
         share = SharedThreads(self._pool, most)
         self._threads.append(share)
         return share
@@ -58,7 +58,7 @@ class ResidentSystem(System):
         return True
 
     def _job_is_alive(self, began: float) -> bool:
-        return self.loop.time() < began + HUNG_S or DISK in self.activity(os.getpid())[0]
+        return self.loop.time() < began + HUNG_S or DISK in self.process_activity(os.getpid())[0]
 
     def resume(self, first: Callable[[], object]) -> None:
         self._actor_loop.end_suspension(first)
@@ -66,26 +66,26 @@ class ResidentSystem(System):
     def exit(self, status: int) -> NoReturn:
         raise ActorExit(status)
 
-    def take_away(self, abandon: Callable[[Callable[[], None]], None], done: Callable[[], None]) -> None:
+    def release_resources(self, abandon: Callable[[Callable[[], None]], None], done: Callable[[], None]) -> None:
         """Close all that the resident has open; ``done`` is called once nothing uses its files any more.
 
-        ``abandon`` is the resident's ``Shell.abandon``.
+        ``abandon`` is the resident's ``Shell.drain_after_crash``.
         """
         if self.lane_table is not None:
-            self.lane_table.end(self.loop)
+            self.lane_table.close_actor_lanes(self.loop)
         running = 1
 
-        def returned() -> None:
+        def on_pending_work_done() -> None:
             nonlocal running
             running -= 1
             if not running:
-                self.files.release()
-                self.pacer.end(self.loop)
+                self.files.close_all()
+                self.pacer.release_actor_claims(self.loop)
                 done()
 
         for share in self._threads:
-            running += not share.abandon(lambda: self._process.call_soon_threadsafe(returned))
-        abandon(returned)
+            running += not share.abandon(lambda: self._process.call_soon_threadsafe(on_pending_work_done))
+        abandon(on_pending_work_done)
 
 
 class Resident:
@@ -113,11 +113,11 @@ class Resident:
         self._make_shell = shell
         self._shell: Shell | None = None
         self.loop: ActorLoop = ActorLoop(  # type: ignore[abstract]  # no actor uses the missing methods
-            process, spec.hello(), on_exit=self._end, on_error=self._failed
+            process, spec.build_hello(), on_exit=self._terminate, on_error=self._on_actor_error
         )
         self.system: ResidentSystem = ResidentSystem(self.loop, Config.decode(spec.config), pool, lane_table)
         self.system.pacer = pacer
-        self.loop.call_soon(self._begin)
+        self.loop.call_soon(self._start_shell)
 
     @property
     def shell(self) -> Shell | None:
@@ -125,57 +125,59 @@ class Resident:
         return self._shell
 
     @property
-    def serves(self) -> bool:
+    def has_served(self) -> bool:
         """Whether the actor has ever served. Until then the actor has promised nothing, and may be killed."""
         return self._shell is not None and self._shell.serves
 
-    def _begin(self) -> None:
+    def _start_shell(self) -> None:
         self._shell = self._make_shell(self.spec, self.system)
-        self._shell.spawn(self._shell.live())
+        self._shell.spawn(self._shell.start_and_report())
 
     def stop(self) -> None:
         """Let the actor finish cleanly."""
-        self.loop.enter(self._leave)
+        self.loop.enter(self._stop_shell)
 
-    def _leave(self) -> None:
+    def _stop_shell(self) -> None:
         if self._shell is None:
             self.system.exit(0)
-        self._shell.spawn(self._shell.leave())
+        self._shell.spawn(self._shell.stop_and_exit())
 
-    def move(self) -> None:
-        """See ``Shell.move``."""
+    def move_to_other_worker(self) -> None:
+        """See ``Shell.move_to_other_worker``."""
         if self._shell is not None:
-            self.loop.enter(self._shell.move)
+            self.loop.enter(self._shell.move_to_other_worker)
 
     def crash(self) -> None:
         """End the actor at once, as SIGKILL ends a process."""
-        self._end(KILLED)
+        self._terminate(KILLED)
 
-    def _failed(self, error: BaseException) -> None:
+    def _on_actor_error(self, error: BaseException) -> None:
         if self._shell is None:
             log.critical("actor ends actor=%s error=%s", self.spec.actor, error, exc_info=error)
             self.system.exit(EXIT_CRASH)
         self._shell.fail(error)
 
-    def _end(self, status: int) -> None:
+    def _terminate(self, status: int) -> None:
         if not self.ending:
             self.ending = True
             self.loop.end()
-            self._watch_threads()
+            self._start_hang_timer()
 
-            def gone() -> None:
+            def on_resources_released() -> None:
                 self._hang_timer.cancel()
                 self.loop.process.call_soon(self._detach)
                 self._on_end(self, status)
 
-            self.system.take_away(self._shell.abandon if self._shell is not None else lambda done: done(), gone)
+            self.system.release_resources(
+                self._shell.drain_after_crash if self._shell is not None else lambda done: done(), on_resources_released
+            )
 
-    def _watch_threads(self) -> None:
-        self._hang_timer = self.loop.process.call_later(HUNG_S, self._threads_overdue)
+    def _start_hang_timer(self) -> None:
+        self._hang_timer = self.loop.process.call_later(HUNG_S, self._on_hang_timeout)
 
-    def _threads_overdue(self) -> None:
-        if DISK in self.system.activity(os.getpid())[0]:
-            self._watch_threads()
+    def _on_hang_timeout(self) -> None:
+        if DISK in self.system.process_activity(os.getpid())[0]:
+            self._start_hang_timer()
         else:
             self._on_hung(self)
 
@@ -183,4 +185,4 @@ class Resident:
         self.loop.scope.detach()
         if (shell := self._shell) is not None:
             self._shell = None
-            shell.detach()
+            shell.break_reference_cycles()

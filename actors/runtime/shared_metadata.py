@@ -19,7 +19,7 @@ from pathlib import Path
 from logeion.log.steps import Steps
 
 from ..lanes.lane import Lane, LaneError
-from ..lanes.metadata_lane import MetadataLane, records_of
+from ..lanes.metadata_lane import MetadataLane, iter_commit_records
 from ..messages import AnyMessage, Committed, DescribeQuorum, QuorumDescribed
 from ..metadata.image import MetadataImage
 from .loop.pacer import Line, Pacer
@@ -67,7 +67,7 @@ class SharedMetadata:
             if not topic.internal
         }
 
-    def follow(self, path: Path) -> None:
+    def follow_controller(self, path: Path) -> None:
         """Begin to follow the Controller at this socket; the second time does nothing."""
         if self._lane is None:
             self._lane = MetadataLane(
@@ -75,8 +75,8 @@ class SharedMetadata:
                 partial(self._dial, path),
                 image=lambda: self.image,
                 applied=lambda: self._received,
-                take=self._take,
-                on_open=lambda lane: self._ask_committed(),
+                take=self._on_metadata_records,
+                on_open=lambda lane: self._request_committed_offset(),
                 longest_s=LONGEST_S,
                 packed=True,
             )
@@ -85,9 +85,9 @@ class SharedMetadata:
         """Call ``notify`` once the image is known to be current for this loop's actor, and then after each change."""
         self._readers.setdefault(loop, []).append(_Reader(notify))
         self._unconfirmed[loop] = None
-        self._loop.call_soon(self._ask_committed)
+        self._loop.call_soon(self._request_committed_offset)
 
-    def end(self, loop: asyncio.AbstractEventLoop) -> None:
+    def remove_readers(self, loop: asyncio.AbstractEventLoop) -> None:
         """The actor of this loop has ended: forget it."""
         self._readers.pop(loop, None)
         self._unconfirmed.pop(loop, None)
@@ -95,7 +95,7 @@ class SharedMetadata:
     def _all_readers(self) -> list[_Reader]:
         return [reader for readers in self._readers.values() for reader in readers]
 
-    def _ask_committed(self) -> None:
+    def _request_committed_offset(self) -> None:
         """Request the committed offset, one request at a time. The reply counts only for readers added before it."""
         lane = self._lane.lane if self._lane is not None else None
         if self._asking or lane is None or lane.closed:
@@ -109,32 +109,34 @@ class SharedMetadata:
             if isinstance(reply, QuorumDescribed):
                 for reader in waiting:
                     reader.committed = reply.committed
-                self._line.keep_up(self._notify(waiting))
-                self._ask_committed()
+                self._line.add_with_backpressure(self._notify_readers(waiting))
+                self._request_committed_offset()
             else:
-                self._loop.call_later(COMMITTED_AGAIN_S, self._ask_committed)
+                self._loop.call_later(COMMITTED_AGAIN_S, self._request_committed_offset)
 
         if waiting:
             self._asking = True
             lane.call(DescribeQuorum(), on_reply=on_reply, timeout_s=COMMITTED_S)
 
-    def _take(self, message: Committed) -> None:
+    def _on_metadata_records(self, message: Committed) -> None:
         self._received = max(self._received, message.next_offset)
-        self._line.keep_up(self._apply(message))
+        self._line.add_with_backpressure(self._apply_records(message))
 
-    def _apply(self, message: Committed) -> Steps[None]:
+    def _apply_records(self, message: Committed) -> Steps[None]:
         if message.known_end >= 0:
             self._known_end = message.known_end
-        image = self.image.restored(()) if message.snapshot else self.image
-        for record in islice(records_of(message), 0 if message.snapshot else self.applied - message.offset, None):
+        image = self.image.build_from_snapshot(()) if message.snapshot else self.image
+        for record in islice(
+            iter_commit_records(message), 0 if message.snapshot else self.applied - message.offset, None
+        ):
             image.apply(record)
             yield None
         self.image = image
         self.applied = max(self.applied, message.next_offset)
         vars(self).pop("partitions", None)
-        yield from self._notify(self._all_readers())
+        yield from self._notify_readers(self._all_readers())
 
-    def _notify(self, readers: list[_Reader]) -> Steps[None]:
+    def _notify_readers(self, readers: list[_Reader]) -> Steps[None]:
         """A job of the line, so that the readers see the image between two commits."""
         for reader in readers:
             if reader.committed is not None and self.applied >= max(self._known_end, reader.committed):

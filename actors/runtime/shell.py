@@ -51,7 +51,7 @@ def _node_socket(run_dir: Path) -> Path:
 TellSupervisor = Callable[[m.Message], None]
 
 
-def _no_supervisor(message: m.Message) -> None:
+def _reject_supervisor_message(message: m.Message) -> None:
     raise AssertionError(f"a resident tells the Supervisor {type(message).__name__}")
 
 
@@ -71,7 +71,9 @@ class Shell(Component):
     debug_requests: DebugRequests | None = None
     """Only an actor that is a process has one."""
 
-    def __init__(self, spec: ActorSpec, system: System, tell_supervisor: TellSupervisor = _no_supervisor) -> None:
+    def __init__(
+        self, spec: ActorSpec, system: System, tell_supervisor: TellSupervisor = _reject_supervisor_message
+    ) -> None:
         """Only an actor that is a process gets ``tell_supervisor``."""
         super().__init__(system.loop)
         self.spec = spec
@@ -82,23 +84,23 @@ class Shell(Component):
         self.node_lane: Lane | None = None
         self._kept: KeptLane | None = None
         self.serves: bool = False
-        self._state = m.StateChanged(state="starting", epoch=spec.hello().epoch)
+        self._state = m.StateChanged(state="starting", epoch=spec.build_hello().epoch)
 
-    async def live(self) -> None:
+    async def start_and_report(self) -> None:
         """Start the actor, and report it to Node as running."""
         if self.tells_node:
-            self.meet_node()
+            self.connect_to_node()
         try:
             await self.start()
         except Exception as error:
             self.fail(error, starting=True)
         self.serves = True
-        self.report("running")
+        self.report_state("running")
 
-    async def leave(self) -> NoReturn:
+    async def stop_and_exit(self) -> NoReturn:
         """Finish cleanly, and end the actor. An unfinished start is not undone: its resources end with the actor."""
         try:
-            self.report("stopping")
+            self.report_state("stopping")
             if self.serves:
                 await self.stop()
         except Exception as error:
@@ -111,33 +113,33 @@ class Shell(Component):
     async def stop(self) -> None:
         """Finish cleanly; the actor ends afterwards."""
 
-    def move(self) -> None:
+    def move_to_other_worker(self) -> None:
         """End without an error for clients, and start again in another worker. Only a leader does that."""
 
-    def abandon(self, done: Callable[[], None]) -> None:
+    def drain_after_crash(self, done: Callable[[], None]) -> None:
         """The actor has crashed in its worker: call ``done`` once nothing that is shared uses its files any more."""
         done()
 
-    def on_supervisor(self, message: m.AnyMessage) -> None:
+    def on_supervisor_message(self, message: m.AnyMessage) -> None:
         """Handle a message of the Supervisor. Only Node gets such messages."""
         log.warning("message from the supervisor dropped message=%s", type(message).__name__)
 
-    def on_node_lane(self) -> None:
+    def on_node_lane_opened(self) -> None:
         """Called each time the lane to Node has opened."""
 
     def listen(self, name: str) -> None:
         """Take messages at the socket of this name in the run directory."""
-        self.listener = self.system.listen(socket_path(self.spec.run_dir, name), self.accept)
+        self.listener = self.system.listen(socket_path(self.spec.run_dir, name), self.accept_lane)
 
-    def tell_node(self, message: m.Message) -> None:
+    def send_to_node(self, message: m.Message) -> None:
         """Send Node a message that has no answer. The message is lost while Node restarts."""
         if self.node_lane is not None:
             self.node_lane.tell(message)
 
-    def report(self, state: str, cause: str = "") -> None:
+    def report_state(self, state: str, cause: str = "") -> None:
         """Tell Node this actor's state. Each new Node is told the state again."""
         self._state = m.StateChanged(state=state, cause=cause, epoch=self._state.epoch)
-        self.tell_node(self._state)
+        self.send_to_node(self._state)
 
     def fail(self, error: BaseException, *, starting: bool = False) -> NoReturn:
         """Log the error, and end the actor.
@@ -157,7 +159,7 @@ class Shell(Component):
 
     # For the debug requests of a process
 
-    def work(self) -> dict[str, m.Work]:
+    def work_metrics(self) -> dict[str, m.Work]:
         """The metrics of the actors of this process."""
         return {self.spec.actor: m.Work(time.thread_time())}
 
@@ -173,39 +175,39 @@ class Shell(Component):
 
     def on_error_logged(self, error: m.ErrorLogged) -> None:
         """Have Node keep this error."""
-        self.tell_node(error)
+        self.send_to_node(error)
 
     # The lane to Node
 
-    def meet_node(self) -> None:
+    def connect_to_node(self) -> None:
         """Keep a lane to Node, and dial again each time Node restarts."""
         dial = partial(self.system.dial, _node_socket(self.spec.run_dir))
         self._kept = KeptLane(
             self.loop,
             dial,
-            on_open=self._node_connected,
+            on_open=self._on_node_connected,
             on_message=self._on_node_message,
-            on_closed=self._node_disconnected,
+            on_closed=self._on_node_disconnected,
         )
 
-    def _node_connected(self, lane: Lane) -> None:
+    def _on_node_connected(self, lane: Lane) -> None:
         self.node_lane = lane
         lane.tell(self._state)
-        self.on_node_lane()
+        self.on_node_lane_opened()
 
-    def _node_disconnected(self, lane: Lane, reason: str) -> None:
+    def _on_node_disconnected(self, lane: Lane, reason: str) -> None:
         self.node_lane = None
         if self.debug_requests is not None:
             # The next Node does not know these faults, and would never end them.
-            self.debug_requests.answer(m.SetFaults(faults=[]))
+            self.debug_requests.handle_request(m.SetFaults(faults=[]))
 
     def _on_node_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         if isinstance(message, m.Ping):
             lane.reply(request, m.Pong())
         elif isinstance(message, m.LogLevels):
-            log_levels.put(self.config.log.level, message.levels)
+            log_levels.apply_levels(self.config.log.level, message.levels)
         elif self.debug_requests is not None and isinstance(message, Asked):
-            lane.reply(request, self.debug_requests.answer(message))
+            lane.reply(request, self.debug_requests.handle_request(message))
         else:
             self.dispatch(lane, request, message)
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from logeion.host import descendants
 
 
-def send(pids: Iterable[int], number: int) -> None:
+def send_signal(pids: Iterable[int], number: int) -> None:
     """Send the signal to each process that is still there, and that this user may signal."""
     for pid in pids:
         # A pid of 0 or less would mean a whole group of processes.
@@ -19,10 +19,10 @@ def send(pids: Iterable[int], number: int) -> None:
                 os.kill(pid, number)
 
 
-def freeze(root: int) -> list[int]:
+def freeze_process_tree(root: int) -> list[int]:
     """Suspend this process and all below it, also those that are forked meanwhile. The caller itself runs on."""
     frozen: list[int] = []
     while fresh := [pid for pid in descendants([root]) if pid not in frozen and pid != os.getpid()]:
-        send(fresh, signal.SIGSTOP)
+        send_signal(fresh, signal.SIGSTOP)
         frozen += fresh
     return frozen

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from ..kinds import EACH_NODE, KINDS, ROOT, WHILE_NEEDED
 from ..messages import Hello, Slice
-from .output.log_format import printable
+from .output.log_format import escape_unprintable
 
 
 @lru_cache(maxsize=8)
@@ -43,20 +43,20 @@ class ActorSpec(msgspec.Struct, frozen=True, kw_only=True, tag=True):
         return _DECODER.decode(data)
 
     @property
-    def process(self) -> str:
+    def process_socket_name(self) -> str:
         """The name of the lane socket of an actor that is a process. Each node has one Node and one Controller."""
         return self.kind if self.kind in ("node", "controller") else self.actor.replace("/", "-")
 
-    def hello(self) -> Hello:
+    def build_hello(self) -> Hello:
         """How this actor introduces itself, as a part of the present process."""
         return Hello(actor=self.actor, kind=self.kind, node=self.node, pid=os.getpid(), incarnation=self.incarnation)
 
     @property
-    def title(self) -> str:
+    def process_title(self) -> str:
         kind, what = KINDS.get(self.kind), self.kind
         if kind is not None and kind.placement not in (ROOT, EACH_NODE, WHILE_NEEDED):
             what = f"{kind.label} {self.actor.partition('/')[2]}"
-        return printable(f"logeion[{self.node}] {what}")
+        return escape_unprintable(f"logeion[{self.node}] {what}")
 
 
 class _OfPartition(ActorSpec, frozen=True, kw_only=True):
@@ -70,20 +70,20 @@ class _OfPartition(ActorSpec, frozen=True, kw_only=True):
         """Where the partition's log is."""
         return f"{self.data_dir}/{self.topic}-{self.partition}"
 
-    def hello(self) -> Hello:
-        return replace(super().hello(), topic_id=self.topic_id, partition=self.partition)
+    def build_hello(self) -> Hello:
+        return replace(super().build_hello(), topic_id=self.topic_id, partition=self.partition)
 
 
 class _OfEpoch(_OfPartition, frozen=True, kw_only=True):
     # The partition's leader epoch. It is fixed for the actor's life.
     epoch: int
 
-    def hello(self) -> Hello:
-        return replace(super().hello(), epoch=self.epoch)
+    def build_hello(self) -> Hello:
+        return replace(super().build_hello(), epoch=self.epoch)
 
     @property
-    def title(self) -> str:
-        return f"{super().title} epoch {self.epoch}"
+    def process_title(self) -> str:
+        return f"{super().process_title} epoch {self.epoch}"
 
 
 class LeaderSpec(_OfEpoch, frozen=True, kw_only=True):

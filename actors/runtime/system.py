@@ -12,17 +12,17 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import NoReturn
 
-from logeion.host import activity, parent_start, set_title
+from logeion.host import activity, parent_start_time, set_process_title
 from logeion.log.disk.files import Files
 from logeion.tiering.stores import ObjectStore
 
 from ..lanes import cluster_port
 from ..lanes.cluster_tls import ClusterTls
-from ..lanes.handshake import key_of
-from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, lane_over, run_as
+from ..lanes.handshake import derive_generation_key
+from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, open_lane_on_socket, run_as_actor
 from ..lanes.lane_table import LaneTable
 from ..lanes.stream import FrameStream
-from ..lanes.tls_stream import stream_over
+from ..lanes.tls_stream import make_frame_stream
 from ..settings.config import Config
 from .files import reserve
 from .files.large_files import LargeFiles
@@ -47,7 +47,7 @@ class System:
     waits_for_disk: bool = True
     """Whether the event loop itself may wait for a short sync, which is quicker than a thread."""
 
-    stream: Callable[..., FrameStream] = staticmethod(stream_over)
+    stream: Callable[..., FrameStream] = staticmethod(make_frame_stream)
     """Frames over a client's connection."""
 
     now_ms: Callable[[], int] = staticmethod(clock.now_ms)
@@ -75,23 +75,23 @@ class System:
 
     # Lanes
 
-    def secret(self) -> bytes:
+    def cluster_secret(self) -> bytes:
         """The secret that the hosts of the cluster share. Raises ``ConfigError``."""
         if self._secret is None:
             # With ``tls_only``, use a random secret, so that no peer can authenticate by it.
             secret = os.urandom(32) if self._config.cluster.tls_only else cluster_port.load_secret(self._config)
-            self._secret = key_of(secret, self._config.cluster.generation)
+            self._secret = derive_generation_key(secret, self._config.cluster.generation)
         return self._secret
 
-    def tls(self) -> ClusterTls | None:
+    def cluster_tls(self) -> ClusterTls | None:
         """TLS between the hosts of the cluster, if this node has it."""
-        return ClusterTls.of(self._config)
+        return ClusterTls.from_config(self._config)
 
     def listen(self, path: Path, on_lane: OnLane) -> LaneListener:
         """Accept lanes at this path."""
         if self.lane_table is None:
             return LaneListener(self.loop, path, on_lane)
-        return reserve.retrying(
+        return reserve.retry_on_full_disk(
             self.config.node.data_dir, partial(self.lane_table.listen, path, on_lane, loop=self.loop)
         )
 
@@ -111,23 +111,29 @@ class System:
         on_closed: OnClosed | None = None,
     ) -> Lane:
         """A lane to an actor of another host. Raises as ``cluster_port.connect_host`` does, and ``ConfigError``."""
-        sock = await cluster_port.connect_host(self.loop, host, port, target, secret=self.secret(), tls=self.tls())
+        sock = await cluster_port.connect_host(
+            self.loop, host, port, target, secret=self.cluster_secret(), tls=self.cluster_tls()
+        )
         if self.lane_table is None:
-            return await lane_over(self.loop, sock, on_message=on_message, on_closed=on_closed)
-        return await self.lane_table.over(sock, loop=self.loop, on_message=on_message, on_closed=on_closed)
+            return await open_lane_on_socket(self.loop, sock, on_message=on_message, on_closed=on_closed)
+        return await self.lane_table.open_lane_on_socket(
+            sock, loop=self.loop, on_message=on_message, on_closed=on_closed
+        )
 
-    async def has_ended(self, host: str, port: int, target: str) -> bool:
-        """Whether a process of another host has ended. Raises as ``cluster_port.has_ended`` does, and
+    async def has_remote_process_ended(self, host: str, port: int, target: str) -> bool:
+        """Whether a process of another host has ended. Raises as ``cluster_port.has_actor_ended`` does, and
         ``ConfigError``."""
-        return await cluster_port.has_ended(self.loop, host, port, target, secret=self.secret(), tls=self.tls())
+        return await cluster_port.has_actor_ended(
+            self.loop, host, port, target, secret=self.cluster_secret(), tls=self.cluster_tls()
+        )
 
-    async def reaches_host(self, host: str, port: int) -> bool:
+    async def can_reach_host(self, host: str, port: int) -> bool:
         """Whether the network to this cluster port works, whatever the processes of that host do."""
-        return await cluster_port.reaches_host(self.loop, host, port)
+        return await cluster_port.is_host_reachable(self.loop, host, port)
 
     # The rest
 
-    def true_ms(self) -> int:
+    def unskewed_now_ms(self) -> int:
         """The time of day without injected clock faults, which must not make records expire."""
         return self.now_ms() - clock.skew_ms()
 
@@ -135,7 +141,7 @@ class System:
         """A unique id, as Kafka writes it."""
         return str(uuid.uuid4())
 
-    def threads(self, most: int, name: str) -> Executor:
+    def create_executor(self, most: int, name: str) -> Executor:
         """Threads for calls that block."""
         return ThreadPoolExecutor(most, thread_name_prefix=name)
 
@@ -150,7 +156,7 @@ class System:
         """Let the actor go on, with this callback before all that have come meanwhile."""
         first()
 
-    def object_store(self) -> ObjectStore:
+    def open_object_store(self) -> ObjectStore:
         """A new client of the store that ``tiering.url`` names. A process that uses it must never fork."""
         from .object_store import open_store
 
@@ -159,28 +165,28 @@ class System:
     @cached_property
     def pacer(self) -> Pacer:
         """The scheduler of long jobs. The actors of a worker share one."""
-        return Pacer(self.loop, self.threads)
+        return Pacer(self.loop, self.create_executor)
 
     @cached_property
     def metadata(self) -> SharedMetadata:
         """The image of the metadata. The actors of a worker share one."""
         return SharedMetadata(self.loop, self.pacer, self.dial)
 
-    def enter(self, callback: Callable[[], None]) -> None:
+    def run_as_actor(self, callback: Callable[[], None]) -> None:
         """Run the callback as this system's actor: now, or when its pause ends. An exception is the actor's."""
-        run_as(self.loop, callback)
+        run_as_actor(self.loop, callback)
 
-    def tree(self) -> str:
+    def supervisor_id(self) -> str:
         """The id of the Supervisor that this process runs under. The id changes with each start of the node."""
-        return f"{os.getppid()}:{parent_start()}"
+        return f"{os.getppid()}:{parent_start_time()}"
 
-    def activity(self, pid: int) -> tuple[str, int]:
+    def process_activity(self, pid: int) -> tuple[str, int]:
         """The states of a process's threads, in the kernel's letters, and the CPU time that the process has used."""
         return activity(pid)
 
-    def entitle(self, title: str) -> None:
+    def set_process_title(self, title: str) -> None:
         """Set the process title that ``ps`` shows."""
-        set_title(title)
+        set_process_title(title)
 
     def exit(self, status: int) -> NoReturn:
         """End the process at once."""

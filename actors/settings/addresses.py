@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import re
 
-from logeion.addresses import canonical
+from logeion.addresses import canonical_host
 from logeion.wire.errors import ConfigError
 
 from .listeners import Listener
@@ -49,16 +49,16 @@ def parse_address(text: str, default_port: int) -> tuple[str, int]:
     return host, int(port)
 
 
-def show_address(host: str, port: int) -> str:
+def format_address(host: str, port: int) -> str:
     """``host:port``, an IPv6 host in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def advertised(listener: Listener) -> str:
+def advertised_host_port(listener: Listener) -> str:
     """The address that other nodes tell their clients for this listener, whose port is settled."""
-    return show_address(*parse_address(listener.advertise or listener.bind[0] or "0.0.0.0", listener.port))
+    return format_address(*parse_address(listener.advertise or listener.bind[0] or "0.0.0.0", listener.port))
 
 
-def is_any(host: str) -> bool:
+def is_wildcard_host(host: str) -> bool:
     """Whether this host stands for every address of a machine: one can listen on it, but never connect to it."""
-    return canonical(host) in ("", "*", "0.0.0.0", "::")
+    return canonical_host(host) in ("", "*", "0.0.0.0", "::")

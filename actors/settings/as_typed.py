@@ -11,14 +11,14 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from logeion.spelling import expanded, table
+from logeion.spelling import expand_home, parse_key_value_pairs
 
 from .listeners import Listener
 
 _LISTENER = typing.get_type_hints(Listener)
 
 
-def from_text(kind: Any, text: str) -> object:
+def parse_env_value(kind: Any, text: str) -> object:
     """The text of an environment variable as a file would have it. Raises ValueError."""
     origin = typing.get_origin(kind)
     if kind == list[Listener] or (origin is list and re.match(r'\s*\[\s*["\]]', text)):
@@ -37,31 +37,31 @@ def from_text(kind: Any, text: str) -> object:
     return text
 
 
-def plain(key: str, kind: Any, value: Any) -> Any:
+def normalize_value(key: str, kind: Any, value: Any) -> Any:
     """The value in the one form that the node uses. A value of a wrong type stays as it is. Raises ValueError."""
     origin = typing.get_origin(kind)
     if kind is Listener and isinstance(value, Mapping):
-        return {name: plain(name, _LISTENER.get(name), item) for name, item in value.items()}
+        return {name: normalize_value(name, _LISTENER.get(name), item) for name, item in value.items()}
     if origin is list and isinstance(value, str | list):
-        return [plain(key, typing.get_args(kind)[0], item) for item in _items(key, value)]
+        return [normalize_value(key, typing.get_args(kind)[0], item) for item in _split_list_value(key, value)]
     if origin is dict and isinstance(value, Mapping):
-        return _topic_configs(value)
+        return _flatten_topic_configs(value)
     if not isinstance(value, str):
         return value
     if origin is dict:
-        return table(value) if value.strip(", ") else {}
+        return parse_key_value_pairs(value) if value.strip(", ") else {}
     if origin is typing.Literal:
-        return _choice(value, typing.get_args(kind))
+        return _match_choice(value, typing.get_args(kind))
     if key.endswith(("_file", "_dir")):
-        return expanded(value)
+        return expand_home(value)
     if key == "bind":
-        return _bind(value.strip())
+        return _parse_bind_address(value.strip())
     if key == "hosts" and ("://" in value or value.count(":") == 1):
         return urlsplit("//" + value.rpartition("://")[2]).hostname or value
     return value.strip() if key == "advertise" else value
 
 
-def _items(key: str, value: str | list[Any]) -> list[Any]:
+def _split_list_value(key: str, value: str | list[Any]) -> list[Any]:
     if key == "super_users":
         # Kafka separates these by semicolons, because the name from a certificate has commas.
         separator = r"(?<!\\);|,(?=\s*(?:User:|$))" if isinstance(value, str) else r"(?<!\\)[;,](?=\s*User:)"
@@ -85,12 +85,12 @@ def _items(key: str, value: str | list[Any]) -> list[Any]:
     return found
 
 
-def _topic_configs(values: Mapping[str, Any], prefix: str = "") -> dict[str, str]:
+def _flatten_topic_configs(values: Mapping[str, Any], prefix: str = "") -> dict[str, str]:
     """Kafka's names and texts. TOML reads a dotted name without quotes as tables inside tables."""
     found: dict[str, str] = {}
     for key, value in values.items():
         if isinstance(value, Mapping):
-            found |= _topic_configs(value, f"{prefix}{key}.")
+            found |= _flatten_topic_configs(value, f"{prefix}{key}.")
         elif isinstance(value, list):
             found[prefix + key] = ",".join(map(str, value))
         else:
@@ -98,14 +98,14 @@ def _topic_configs(values: Mapping[str, Any], prefix: str = "") -> dict[str, str
     return found
 
 
-def _choice(text: str, choices: tuple[str, ...]) -> str:
+def _match_choice(text: str, choices: tuple[str, ...]) -> str:
     for choice in choices:
         if choice.lower() == text.strip().lower().removeprefix("tlsv"):
             return choice
     raise ValueError(f"{text!r} is not one of {', '.join(choices)}")
 
 
-def _bind(text: str) -> str:
+def _parse_bind_address(text: str) -> str:
     if "://" in text or "]:" in text or text.count(":") == 1:
         raise ValueError(
             f"{text!r} must be an address alone, such as 0.0.0.0; port and protocol have their own settings"

@@ -10,7 +10,7 @@ import msgspec
 from logeion import host as this_host
 
 from ..kinds import KINDS
-from .addresses import is_any, parse_address, parse_voter, show_address
+from .addresses import format_address, is_wildcard_host, parse_address, parse_voter
 from .listeners import ListenersSection, SaslSection, TlsSection
 from .memory import AMPLE, MemoryBudget
 from .sections import (
@@ -83,7 +83,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
             defaults.setdefault("logeion.flush", self.storage.flush)
         return defaults
 
-    def workers(self, cores: int, memory: int | None = None) -> int:
+    def max_workers(self, cores: int, memory: int | None = None) -> int:
         """The limit of workers for a node that may use the given cores and bytes. One core is left to the Gateway."""
         return self.node.workers or max(1, min(cores - 1, cores if memory is None else memory // WORKER_BYTES))
 
@@ -92,7 +92,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
         Gateways take a good third of a node's CPU time. macOS would give all connections to one of them.
         """
-        cores, memory = this_host.allowance()
+        cores, memory = this_host.cpu_and_memory_limits()
         most = GATEWAYS_MAX if memory is None else min(GATEWAYS_MAX, memory // nodes // GATEWAY_BYTES)
         default = 1 if this_host.PORTABLE else max(1, min(most, (cores // nodes + 1) // 3))
         node = msgspec.structs.replace(self.node, gateways=self.node.gateways or default)
@@ -101,19 +101,19 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     def with_memory(self, nodes: int = 1) -> Config:
         """The same settings with a memory budget, if this host runs the given number of nodes."""
         machine = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-        default = min(this_host.allowance()[1] or machine, machine) // nodes
+        default = min(this_host.cpu_and_memory_limits()[1] or machine, machine) // nodes
         node = msgspec.structs.replace(self.node, memory_bytes=self.node.memory_bytes or default)
         return msgspec.structs.replace(self, node=node)
 
-    def memory(self) -> MemoryBudget:
+    def memory_budget(self) -> MemoryBudget:
         """The node's memory budget."""
         return MemoryBudget(self.node.memory_bytes or AMPLE, self.node.gateways or 1, self.limits.in_flight_bytes)
 
-    def starts(self, cores: int) -> int:
+    def max_concurrent_starts(self, cores: int) -> int:
         """How many actors may be starting at the same time."""
-        return self.node.starts or (32 if self.workers(cores) <= 4 * cores else 2) * cores
+        return self.node.starts or (32 if self.max_workers(cores) <= 4 * cores else 2) * cores
 
-    def rhythm(self) -> tuple[float, float]:
+    def heartbeat_and_session_s(self) -> tuple[float, float]:
         """The seconds between a node's heartbeats, and the seconds without a heartbeat after which it is fenced.
 
         Both are ten times as long for a single node: no other node could take over, and it uses less CPU when idle.
@@ -128,7 +128,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
             file for file in files + [listener.cert_file for listener in (self.listeners, *self.listeners.more)] if file
         ]
 
-    def runs(self, kind: str) -> bool:
+    def runs_actor_kind(self, kind: str) -> bool:
         """Whether this node may have actors of this kind."""
         return not KINDS[kind].optional or bool(getattr(self, kind).on)
 
@@ -151,10 +151,10 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         if self.registry.port is None:
             return ""
         bound = self.registry_bind()
-        if not host or (self.registry.bind and not any(map(is_any, bound))):
-            host = "localhost" if is_any(bound[0]) else bound[0]
+        if not host or (self.registry.bind and not any(map(is_wildcard_host, bound))):
+            host = "localhost" if is_wildcard_host(bound[0]) else bound[0]
         address = parse_address(self.registry.advertise or host, self.registry.port)
-        return f"{'https' if self.registry_cert_file() else 'http'}://{show_address(*address)}"
+        return f"{'https' if self.registry_cert_file() else 'http'}://{format_address(*address)}"
 
     def voters(self) -> dict[int, tuple[str, int]]:
         """The voters of the metadata quorum: node id to host and cluster port; empty for a single node."""

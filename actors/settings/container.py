@@ -8,7 +8,7 @@ import stat
 from collections.abc import Mapping
 
 from .config import Config
-from .kafka_variables import find_security, find_variables
+from .kafka_variables import find_security_variables, find_variables
 
 # The Dockerfile sets this variable to the path of its volume.
 VOLUME = "LOGEION_IMAGE_VOLUME"
@@ -42,7 +42,9 @@ def find_properties_files() -> list[str]:
 
 def find_kafka_security(environment: Mapping[str, str]) -> list[str]:
     """The variables that ask for security, or else the mounted files that do. An unreadable file counts."""
-    return find_security(environment) or [path for path in find_properties_files() if _has_security(path, environment)]
+    return find_security_variables(environment) or [
+        path for path in find_properties_files() if _has_security(path, environment)
+    ]
 
 
 def _has_security(path: str, environment: Mapping[str, str]) -> bool:
@@ -53,7 +55,7 @@ def _has_security(path: str, environment: Mapping[str, str]) -> bool:
         return True
     pairs = re.findall(r"^[ \t]*([\w.-]+)[ \t=:]+(.*)", text.replace("\\", ""), re.MULTILINE)
     pairs += [(setting, environment[name]) for setting, name in find_variables(environment).items()]
-    return bool(find_security({f"KAFKA_{setting}": value for setting, value in pairs}))
+    return bool(find_security_variables({f"KAFKA_{setting}": value for setting, value in pairs}))
 
 
 def list_security_warnings(config: Config) -> list[str]:

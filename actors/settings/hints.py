@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from logeion.log.config import TOPIC_CONFIGS
 
-from .kafka_names import KAFKA_SETTINGS, Equivalent, dotted, equivalent
+from .kafka_names import KAFKA_SETTINGS, Equivalent, find_equivalent, to_dotted_name
 
 # Kafka's clients have settings that begin so, too.
 _ALSO_OF_CLIENTS = (
@@ -28,47 +28,47 @@ _OTHER_UNIT = re.compile(r"\.(d|days?|h|hrs?|hours?|mins?|minutes?|s|secs?|secon
 _OTHER_SIZE = re.compile(r"\.([kmgt]i?b|[a-z]+bytes|size)$")
 
 
-def advice(row: Equivalent, value: str | None = None, *, to_node: bool = True) -> str:
+def format_advice(row: Equivalent, value: str | None = None, *, to_node: bool = True) -> str:
     """What to write instead. It shows a value only if that differs from the given one, so it shows no password."""
     if not row.ours:
         return row.note
-    place = " in `topics.configs`" if row.of_topics and to_node else ""
+    place = " in `topics.configs`" if row.is_topic_config and to_node else ""
     if row.note and value is not None:
         with contextlib.suppress(ValueError):
             return f"set `{row.ours}={row.convert(value)}`{place}"
     return f"set `{row.ours}`{place}" + (f", {row.note}" if row.note else "")
 
 
-def for_node(name: str, value: object) -> str:
+def node_setting_hint(name: str, value: object) -> str:
     """The end of an error about an unknown name in a node's file or environment. Empty if it is not Kafka's."""
     # TOML reads a dotted name as tables inside tables.
     while isinstance(value, Mapping) and value:
         key, value = next(iter(value.items()))
         name = f"{name}.{key}"
-    for known in (dotted(name), dotted(name).partition(".")[2]):
-        if row := Equivalent(known) if known in TOPIC_CONFIGS else equivalent(known):
-            return f"; {known} is Kafka's name: {advice(row, str(value))}"
+    for known in (to_dotted_name(name), to_dotted_name(name).partition(".")[2]):
+        if row := Equivalent(known) if known in TOPIC_CONFIGS else find_equivalent(known):
+            return f"; {known} is Kafka's name: {format_advice(row, str(value))}"
     return ""
 
 
-def for_topic(name: str, value: str | None = None) -> str:
+def topic_setting_hint(name: str, value: str | None = None) -> str:
     """The end of an error about an unknown topic setting.
 
     The nearest spelling alone would delete records: for log.retention.ms it is local.retention.ms, and for
     log.retention.hours it has another unit.
     """
-    if (row := equivalent(name)) and not row.of_topics:
-        return f"; in Kafka it is a setting of brokers: {advice(row, value)}"
+    if (row := find_equivalent(name)) and not row.is_topic_config:
+        return f"; in Kafka it is a setting of brokers: {format_advice(row, value)}"
     if row and row.note:
-        return f"; {advice(row, value, to_node=False)}"
+        return f"; {format_advice(row, value, to_node=False)}"
     # These times are short. As a topic's retention, they would delete its records.
     for word, other in (("check", "log.retention.check.interval.ms"), ("offset", "offsets.retention.minutes")):
-        if word in dotted(name) and "reten" in dotted(name):
-            return f"; the nearest is {other}, a setting of Kafka's brokers: {advice(KAFKA_SETTINGS[other])}"
-    in_bytes, has_other_size = _OTHER_SIZE.subn(".bytes", dotted(name))
+        if word in to_dotted_name(name) and "reten" in to_dotted_name(name):
+            return f"; the nearest is {other}, a setting of Kafka's brokers: {format_advice(KAFKA_SETTINGS[other])}"
+    in_bytes, has_other_size = _OTHER_SIZE.subn(".bytes", to_dotted_name(name))
     in_ms, has_other_unit = _OTHER_UNIT.subn(".ms", in_bytes)
-    meant = {key: row.ours for key, row in KAFKA_SETTINGS.items() if row.of_topics}
-    meant |= {dotted(key): key for key in TOPIC_CONFIGS}
+    meant = {key: row.ours for key, row in KAFKA_SETTINGS.items() if row.is_topic_config}
+    meant |= {to_dotted_name(key): key for key in TOPIC_CONFIGS}
     close = difflib.get_close_matches(in_ms, [key for key in meant if "local" not in key or "loc" in in_ms], n=1)
     if not close:
         return ""
@@ -79,27 +79,27 @@ def for_topic(name: str, value: str | None = None) -> str:
     return f"; did you mean {meant[close[0]]}?"
 
 
-def unknown_topic_config(name: str, value: str | None = None) -> str:
+def format_unknown_topic_config(name: str, value: str | None = None) -> str:
     """The whole error, which begins with Kafka's phrase."""
-    return f"Unknown topic config name: {repr(name)[1:-1]}{for_topic(name, value)}"
+    return f"Unknown topic config name: {repr(name)[1:-1]}{topic_setting_hint(name, value)}"
 
 
-def for_running_broker(name: str, value: str | None, *, of_node: bool) -> str:
+def dynamic_broker_config_hint(name: str, value: str | None, *, of_node: bool) -> str:
     """What to do about a name that running brokers do not accept. ``of_node``: it is a node's own setting."""
     restart = "in each node's file or LOGEION_… environment, and restart the node"
     if of_node:
         return f"set it {restart}"
-    row = Equivalent(name) if name in TOPIC_CONFIGS else equivalent(name)
+    row = Equivalent(name) if name in TOPIC_CONFIGS else find_equivalent(name)
     if row is None:
         return "Logeion has no such setting"
-    if not row.of_topics:
-        return f"{advice(row, value)} {restart}" if row.ours else row.note
+    if not row.is_topic_config:
+        return f"{format_advice(row, value)} {restart}" if row.ours else row.note
     if default := TOPIC_CONFIGS[row.ours].broker:
-        return advice(row._replace(ours=default), value, to_node=False)
+        return format_advice(row._replace(ours=default), value, to_node=False)
     return "set it on each topic"
 
 
-def ignored_variables(environment: Mapping[str, str]) -> list[str]:
+def ignored_variable_warnings(environment: Mapping[str, str]) -> list[str]:
     """One warning that names all variables for Kafka's brokers, or none."""
     rows = {
         name: row
@@ -107,9 +107,9 @@ def ignored_variables(environment: Mapping[str, str]) -> list[str]:
         if (name.startswith("KAFKA_") or (name.startswith("LOGEION_") and "__" not in name))
         # For a service such as kafka-zookeeper, Kubernetes sets variables itself.
         and not re.search(r"_SERVICE_|(?<!_ADVERTISED)_PORT(_|$)", name)
-        and (row := equivalent(name))
+        and (row := find_equivalent(name))
     }
-    if all(dotted(name).startswith(_ALSO_OF_CLIENTS) for name in rows):
+    if all(to_dotted_name(name).startswith(_ALSO_OF_CLIENTS) for name in rows):
         return []
-    each = ", ".join(f"{name} ({advice(row, environment[name])})" for name, row in rows.items())
+    each = ", ".join(f"{name} ({format_advice(row, environment[name])})" for name, row in rows.items())
     return [f"Kafka's variables have no effect: {each}. A setting section.key has the variable LOGEION_SECTION__KEY"]

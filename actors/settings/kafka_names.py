@@ -24,28 +24,28 @@ class Equivalent(NamedTuple):
     convert: Callable[[str], str] = str
 
     @property
-    def of_topics(self) -> bool:
+    def is_topic_config(self) -> bool:
         return self.ours in TOPIC_CONFIGS
 
 
-def _in_ms(ours: str, unit_ms: int) -> Equivalent:
+def _equivalent_in_ms(ours: str, unit_ms: int) -> Equivalent:
     # A negative time means no limit.
     return Equivalent(ours, "in milliseconds", lambda text: str(max(-1, int(text) * unit_ms)))
 
 
-def _node_id(text: str) -> str:
+def _validate_node_id(text: str) -> str:
     if int(text) < 0:  # Kafka would generate one
         raise ValueError(text)
     return text
 
 
-def _selector(text: str) -> str:
+def _translate_replica_selector(text: str) -> str:
     if not text.strip().endswith("RackAwareReplicaSelector"):
         raise ValueError(text)
     return "rack"
 
 
-def _only_port(text: str) -> str:
+def _single_plaintext_port(text: str) -> str:
     """The port of ``listeners``, if clients have one listener, without TLS and SASL."""
     (listener,) = (item for item in map(str.strip, text.upper().split(",")) if not item.startswith("CONTROLLER:"))
     if not listener.startswith("PLAINTEXT://"):
@@ -151,27 +151,27 @@ KAFKA_SETTINGS: dict[str, Equivalent] = {
     **{name: Equivalent(note=note) for name, note in _INSTEAD.items()},
     **{name: Equivalent(ours) for name, ours in _SAME_VALUE.items()},
     "authorizer.class.name": Equivalent("acls.enabled", "as true or false", lambda text: "true" if text else "false"),
-    "broker.id": Equivalent("node.id", "as a number from 0 on", _node_id),
-    "leader.imbalance.check.interval.seconds": _in_ms("controller.rebalance_ms", 1_000),
-    "listeners": Equivalent("listeners.port", "with `listeners.bind` and `listeners.more`", _only_port),
-    "log.retention.minutes": _in_ms("retention.ms", 60_000),
-    "log.retention.hours": _in_ms("retention.ms", 3_600_000),
-    "log.roll.hours": _in_ms("segment.ms", 3_600_000),
-    "log.roll.jitter.hours": _in_ms("segment.jitter.ms", 3_600_000),
-    "offsets.retention.minutes": _in_ms("groups.offsets_retention_ms", 60_000),
-    "replica.selector.class": Equivalent("replica.selector", "as rack or leader", _selector),
-    "sasl.oauthbearer.clock.skew.seconds": _in_ms("sasl.clock_skew_ms", 1_000),
+    "broker.id": Equivalent("node.id", "as a number from 0 on", _validate_node_id),
+    "leader.imbalance.check.interval.seconds": _equivalent_in_ms("controller.rebalance_ms", 1_000),
+    "listeners": Equivalent("listeners.port", "with `listeners.bind` and `listeners.more`", _single_plaintext_port),
+    "log.retention.minutes": _equivalent_in_ms("retention.ms", 60_000),
+    "log.retention.hours": _equivalent_in_ms("retention.ms", 3_600_000),
+    "log.roll.hours": _equivalent_in_ms("segment.ms", 3_600_000),
+    "log.roll.jitter.hours": _equivalent_in_ms("segment.jitter.ms", 3_600_000),
+    "offsets.retention.minutes": _equivalent_in_ms("groups.offsets_retention_ms", 60_000),
+    "replica.selector.class": Equivalent("replica.selector", "as rack or leader", _translate_replica_selector),
+    "sasl.oauthbearer.clock.skew.seconds": _equivalent_in_ms("sasl.clock_skew_ms", 1_000),
     **dict.fromkeys(_ABSENT.split(), ABSENT),
 }
 
 
-def dotted(name: str) -> str:
+def to_dotted_name(name: str) -> str:
     """Kafka's spelling of a name, also of a container's variable such as KAFKA_NUM_PARTITIONS."""
     return re.sub(r"^(kafka\.cfg|kafka|logeion)\.", "", re.sub(r"[._-]+", ".", name[:200].lower()))
 
 
-def equivalent(name: str) -> Equivalent | None:
+def find_equivalent(name: str) -> Equivalent | None:
     """None if this is no broker setting of Kafka's that the table knows."""
-    name = dotted(name)
+    name = to_dotted_name(name)
     matching = (row for pattern, row in KAFKA_SETTINGS.items() if "*" in pattern and fnmatchcase(name, pattern))
     return KAFKA_SETTINGS.get(name) or next(matching, None)

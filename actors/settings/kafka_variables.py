@@ -9,11 +9,11 @@ import msgspec
 
 from logeion.wire.errors import ConfigError
 
-from .addresses import is_any, parse_address, show_address
-from .kafka_names import dotted, equivalent
+from .addresses import format_address, is_wildcard_host, parse_address
+from .kafka_names import find_equivalent, to_dotted_name
 from .listeners import Listener
 from .loading import PREFIX, Loaded, load
-from .translation import translated
+from .translation import translate_settings
 
 _BOUND, _ADVERTISED = "listeners", "advertised.listeners"
 _PROTOCOLS, _CONTROLLERS = "listener.security.protocol.map", "controller.listener.names"
@@ -26,7 +26,7 @@ _SECURITY = re.compile(r"\b(sasl|ssl|tls)\b|^client\.(users|passwords)$")
 def find_variables(environment: Mapping[str, str]) -> dict[str, str]:
     """The name of the variable for each of Kafka's settings. Bitnami's KAFKA_CFG_… wins."""
     names = sorted(environment, key=lambda name: (name.startswith("KAFKA_CFG_"), name))
-    return {dotted(name): name for name in names if name.startswith("KAFKA_") and environment[name].strip()}
+    return {to_dotted_name(name): name for name in names if name.startswith("KAFKA_") and environment[name].strip()}
 
 
 def read_topic_defaults(environment: Mapping[str, str]) -> tuple[Loaded, list[str]]:
@@ -34,9 +34,9 @@ def read_topic_defaults(environment: Mapping[str, str]) -> tuple[Loaded, list[st
     valid: dict[str, str] = {}
     names, warnings = [], []
     for name in find_variables(environment).values():
-        row = equivalent(name)
+        row = find_equivalent(name)
         # One node can have only one replica, so the replication factor is left out.
-        if row and (row.of_topics or row.ours in ("topics.partitions", "topics.auto_create")):
+        if row and (row.is_topic_config or row.ours in ("topics.partitions", "topics.auto_create")):
             names.append(name)
             given = {name: environment[name].strip()}
             try:
@@ -50,7 +50,7 @@ def read_topic_defaults(environment: Mapping[str, str]) -> tuple[Loaded, list[st
 
 
 def _load_translated(given: Mapping[str, str]) -> Loaded:
-    settings, warnings = translated(given)
+    settings, warnings = translate_settings(given)
     loaded = load(environment={PREFIX + key.replace(".", "__").upper(): text for key, text in settings.items()})
     loaded.warnings.extend(warnings)
     return loaded
@@ -64,7 +64,7 @@ def find_open_authorizer(environment: Mapping[str, str]) -> list[str]:
     return names if is_kafkas and allows.lower() == "true" else []
 
 
-def find_security(environment: Mapping[str, str]) -> list[str]:
+def find_security_variables(environment: Mapping[str, str]) -> list[str]:
     """The variables that make Kafka encrypt, authenticate or authorise its clients, and have no translation."""
     variables = find_variables(environment)
     mapped = {"PLAINTEXT": "PLAINTEXT", **_read_table(environment, _PROTOCOLS)}
@@ -93,11 +93,11 @@ def read_listeners(environment: Mapping[str, str]) -> list[Listener]:
     for name, address in (bound or advertised).items():
         host, port = _split_address(name, address)
         told_host, told_port = _split_address(name, advertised.get(name, address))
-        if is_any(told_host):
+        if is_wildcard_host(told_host):
             told_host = "" if told_port == port else environment.get("HOSTNAME", "127.0.0.1")
         # Our IPv6 sockets take no IPv4, unlike Java's.
         bind = ["0.0.0.0"] if not bound else ["0.0.0.0", host] if host == "::" else [host]
-        told = told_host and show_address(told_host, told_port)
+        told = told_host and format_address(told_host, told_port)
         try:
             listeners.append(msgspec.convert({"name": name, "bind": bind, "port": port, "advertise": told}, Listener))
         except msgspec.ValidationError as error:

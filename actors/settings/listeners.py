@@ -78,7 +78,7 @@ class ListenersSection(Listener, frozen=True, kw_only=True):
         """Whether any listener takes a client's user from its certificate."""
         return any(listener.client_auth != "none" and not listener.uses_sasl for listener in self.all())
 
-    def at(self, port: int) -> Listener:
+    def listener_at_port(self, port: int) -> Listener:
         """The listener that has accepted a connection at this port."""
         return next((listener for listener in self.more if listener.port == port), self)
 

@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from logeion.log.config import MIRROR_CONFIGS, TIERED, TOPIC_CONFIGS, is_on, validate
+from logeion.log.config import MIRROR_CONFIGS, TIERED, TOPIC_CONFIGS, is_true, validate
 from logeion.wire.errors import ConfigError
 
 from . import as_typed, hints
@@ -51,34 +51,34 @@ def load(
     remedy.
     """
     config = Config()
-    origins = {f"{section}.{key}": "default" for section, key in keys()}
+    origins = {f"{section}.{key}": "default" for section, key in all_setting_keys()}
     for name, given in (defaults or {}).items():
         section, _, key = name.partition(".")
-        config = _overlaid(config, origins, {section: {key: given}}, "default")
+        config = _apply_layer(config, origins, {section: {key: given}}, "default")
     if file is not None:
-        config = _overlaid(config, origins, _read(file), f"file {file}")
+        config = _apply_layer(config, origins, _read_toml_file(file), f"file {file}")
     for name, text in sorted((environment or {}).items()):
         section, _, key = name.removeprefix(PREFIX).lower().partition("__")
         _check_underscores(name, text)
         if name.startswith(PREFIX) and key:
-            config = _overlaid(config, origins, {section: {key: text}}, f"environment {name}", texts=True)
-    warnings = hints.ignored_variables(environment or {})
+            config = _apply_layer(config, origins, {section: {key: text}}, f"environment {name}", texts=True)
+    warnings = hints.ignored_variable_warnings(environment or {})
     for flag, given in (flags or {}).items():
         if given is not None:
             section, _, key = flag.partition(".")
             before, origin = config, origins.get(flag, "")
-            config = _overlaid(config, origins, {section: {key: given}}, "flag")
+            config = _apply_layer(config, origins, {section: {key: given}}, "flag")
             if config != before and origin.startswith("environment"):
                 warnings.append(f"{origin} has no effect: a flag of the command sets {flag} to {given}")
-    config = _without_schemes(config, origins)
-    _check_meaning(config, origins)
+    config = _strip_advertise_schemes(config, origins)
+    _validate_semantics(config, origins)
     own = config.voters().get(config.node.id)
     if own is not None and origins["cluster.port"] == "default":
-        config = _overlaid(config, origins, {"cluster": {"port": own[1]}}, origins["cluster.voters"])
+        config = _apply_layer(config, origins, {"cluster": {"port": own[1]}}, origins["cluster.voters"])
     return Loaded(config, origins, warnings)
 
 
-def keys() -> list[tuple[str, str]]:
+def all_setting_keys() -> list[tuple[str, str]]:
     """All settings as (section, key), in the order of the sections."""
     return [(section, key) for section in Config.__struct_fields__ for key in _field_types(section)]
 
@@ -91,7 +91,7 @@ def _check_underscores(name: str, text: str) -> None:
     """
     if not name.startswith(PREFIX) or text.startswith(("tcp://", "udp://")):
         return
-    meant = _by_letters().get(name.removeprefix(PREFIX).lower().replace("_", ""))
+    meant = _settings_by_joined_name().get(name.removeprefix(PREFIX).lower().replace("_", ""))
     if meant is None:
         return
     section, key = meant
@@ -101,14 +101,14 @@ def _check_underscores(name: str, text: str) -> None:
 
 
 @functools.cache
-def _by_letters() -> dict[str, tuple[str, str]]:
+def _settings_by_joined_name() -> dict[str, tuple[str, str]]:
     """Each setting by its section and key, written together without underscores."""
-    return {(section + key).replace("_", ""): (section, key) for section, key in keys()}
+    return {(section + key).replace("_", ""): (section, key) for section, key in all_setting_keys()}
 
 
-def _read(file: Path) -> dict[str, Any]:
+def _read_toml_file(file: Path) -> dict[str, Any]:
     try:
-        parsed = msgspec.toml.decode(_text(file.read_bytes()))
+        parsed = msgspec.toml.decode(_decode_file_text(file.read_bytes()))
     except OSError as error:
         raise ConfigError(f"{file}: the file cannot be read: {error.strerror}") from error
     except UnicodeDecodeError as error:
@@ -120,7 +120,7 @@ def _read(file: Path) -> dict[str, Any]:
     return parsed
 
 
-def _text(data: bytes) -> str:
+def _decode_file_text(data: bytes) -> str:
     """The text of a file as editors save it: UTF-8, with or without a byte-order mark, or UTF-16 with one. Raises
     ``UnicodeDecodeError``."""
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
@@ -128,17 +128,19 @@ def _text(data: bytes) -> str:
     return data.decode("utf-8-sig")
 
 
-def _overlaid(
+def _apply_layer(
     config: Config, origins: dict[str, str], layer: Mapping[str, Any], where: str, *, texts: bool = False
 ) -> Config:
     """``config`` with the values of one layer put over it. ``texts``: the layer has numbers and booleans as text."""
-    _check_known(layer, where)
+    _reject_unknown_settings(layer, where)
     whole = msgspec.to_builtins(config)
     for section, values in layer.items():
         for key, value in values.items():
             kind = _field_types(section)[key]
             try:
-                whole[section][key] = as_typed.plain(key, kind, as_typed.from_text(kind, value) if texts else value)
+                whole[section][key] = as_typed.normalize_value(
+                    key, kind, as_typed.parse_env_value(kind, value) if texts else value
+                )
             except ValueError as error:
                 raise ConfigError(f"{where}: {section}.{key}: {error}") from error
             origins[f"{section}.{key}"] = where
@@ -149,17 +151,19 @@ def _overlaid(
         raise ConfigError(f"{where}: {message}") from error
 
 
-def _check_known(layer: Mapping[str, Any], where: str) -> None:
+def _reject_unknown_settings(layer: Mapping[str, Any], where: str) -> None:
     for section, values in layer.items():
         if section not in Config.__struct_fields__:
-            hint = hints.for_node(section, values) or _did_you_mean(section, Config.__struct_fields__)
+            hint = hints.node_setting_hint(section, values) or _did_you_mean(section, Config.__struct_fields__)
             raise ConfigError(f"{where}: unknown section [{section}]{hint}")
         if not isinstance(values, Mapping):
-            raise ConfigError(f"{where}: [{section}] must be a table of settings{hints.for_node(section, values)}")
+            raise ConfigError(
+                f"{where}: [{section}] must be a table of settings{hints.node_setting_hint(section, values)}"
+            )
         known = _field_types(section)
         for key in values:
             if key not in known:
-                hint = hints.for_node(f"{section}.{key}", values[key]) or _did_you_mean(key, known)
+                hint = hints.node_setting_hint(f"{section}.{key}", values[key]) or _did_you_mean(key, known)
                 raise ConfigError(f"{where}: unknown setting {section}.{key}{hint}")
 
 
@@ -173,7 +177,7 @@ def _field_types(section: str) -> dict[str, Any]:
     return typing.get_type_hints(type(getattr(Config(), section)))
 
 
-def _without_schemes(config: Config, origins: Mapping[str, str]) -> Config:
+def _strip_advertise_schemes(config: Config, origins: Mapping[str, str]) -> Config:
     """``config`` with HOST[:PORT] as each listener's ``advertise``. The protocol may come from another layer."""
     whole = msgspec.to_builtins(config)
     first = whole["listeners"]
@@ -188,7 +192,7 @@ def _without_schemes(config: Config, origins: Mapping[str, str]) -> Config:
     return msgspec.convert(whole, Config)
 
 
-def _check_text(config: Config, origins: Mapping[str, str]) -> None:
+def _check_valid_unicode(config: Config, origins: Mapping[str, str]) -> None:
     """Refuse text that is not valid Unicode, such as a path of arbitrary bytes: messages and logs cannot carry it."""
     for section, settings in msgspec.to_builtins(config).items():
         for key, value in settings.items():
@@ -201,15 +205,15 @@ def _check_text(config: Config, origins: Mapping[str, str]) -> None:
                 ) from error
 
 
-def _check_meaning(config: Config, origins: Mapping[str, str]) -> None:
+def _validate_semantics(config: Config, origins: Mapping[str, str]) -> None:
     """Check what the types of the settings cannot express."""
-    _check_text(config, origins)
+    _check_valid_unicode(config, origins)
     for key, value in config.topics.configs.items():
         try:
             if key not in TOPIC_CONFIGS:
-                raise ConfigError(hints.unknown_topic_config(key, value))
+                raise ConfigError(hints.format_unknown_topic_config(key, value))
             validate(key, value)
-            if key in MIRROR_CONFIGS or (key == TIERED and is_on(value)):
+            if key in MIRROR_CONFIGS or (key == TIERED and is_true(value)):
                 raise ConfigError(f"{key} belongs to one topic, and cannot be a default: remove it")
         except ConfigError as error:
             raise ConfigError(f"{origins['topics.configs']}: topics.configs: {error}") from error
@@ -223,7 +227,7 @@ def _check_meaning(config: Config, origins: Mapping[str, str]) -> None:
             f"{origins['sasl.jwks_url']}: sasl.jwks_url may have neither a query nor a password, because settings are "
             "shown and logged; download such an address into sasl.jwks_file"
         )
-    for key, remedy in config.tiering.faults():
+    for key, remedy in config.tiering.find_invalid_settings():
         raise ConfigError(f"{origins[f'tiering.{key}']}: tiering.{key}: {remedy}")
     if config.limits.first_frame_bytes > config.limits.frame_bytes:
         raise ConfigError(
@@ -244,7 +248,7 @@ def _check_meaning(config: Config, origins: Mapping[str, str]) -> None:
 def _check_cluster(config: Config, origins: Mapping[str, str]) -> None:
     cluster = config.cluster
 
-    def fault(setting: str, cause: object) -> ConfigError:
+    def setting_error(setting: str, cause: object) -> ConfigError:
         return ConfigError(f"{origins[f'cluster.{setting}']}: cluster.{setting}: {cause}")
 
     seen: dict[int, str] = {}
@@ -253,17 +257,17 @@ def _check_cluster(config: Config, origins: Mapping[str, str]) -> None:
         try:
             node, place = parse_voter(entry)
         except ConfigError as error:
-            raise fault("voters", error) from error
+            raise setting_error("voters", error) from error
         twin = seen.get(node) or places.get(place)
         if twin is not None:
-            raise fault("voters", f"{twin!r} and {entry!r} have the same {'id' if node in seen else 'address'}")
+            raise setting_error("voters", f"{twin!r} and {entry!r} have the same {'id' if node in seen else 'address'}")
         seen[node] = places[place] = entry
     if len(seen) > VOTERS_MAX:
-        raise fault(
+        raise setting_error(
             "voters", f"there are {len(seen)} voters; choose 1, 3 or 5, because more voters only make the quorum slower"
         )
     if cluster.advertise:
         try:
             parse_address(cluster.advertise, 0)
         except ConfigError as error:
-            raise fault("advertise", error) from error
+            raise setting_error("advertise", error) from error

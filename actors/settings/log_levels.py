@@ -22,13 +22,13 @@ LEVELS = {
 }
 
 
-def effective(configured: str, overrides: Mapping[str, str]) -> dict[str, str]:
+def effective_levels(configured: str, overrides: Mapping[str, str]) -> dict[str, str]:
     """The level of each logger. ``configured`` is the setting ``log.level``; ``overrides`` were set at run time."""
     root = overrides.get(ROOT, {"warning": "WARN"}.get(configured, configured.upper()))
     return {name: overrides.get(name, root) for name in LOGGERS}
 
 
-def put(configured: str, overrides: Mapping[str, str]) -> None:
+def apply_levels(configured: str, overrides: Mapping[str, str]) -> None:
     """Set these levels on the loggers of this process."""
-    for name, level in effective(configured, overrides).items():
+    for name, level in effective_levels(configured, overrides).items():
         logging.getLogger(None if name == ROOT else name).setLevel(LEVELS.get(level, logging.INFO))

@@ -23,47 +23,47 @@ class MemoryBudget:
     in_flight_bytes: int = 0
 
     @property
-    def requests(self) -> int:
+    def request_bytes(self) -> int:
         """The bytes of all requests in flight in one Gateway."""
-        return max(min(self._of_gateway(8), 512 * MIB), self.in_flight_bytes)
+        return max(min(self._share_per_gateway(8), 512 * MIB), self.in_flight_bytes)
 
     @property
-    def requests_of_connection(self) -> int:
+    def connection_request_bytes(self) -> int:
         """The bytes of one connection's requests in flight. The connection leaves room for others."""
-        return self.in_flight_bytes or self.requests // 4
+        return self.in_flight_bytes or self.request_bytes // 4
 
     @property
-    def loaded_fetches(self) -> int:
+    def loaded_fetch_bytes(self) -> int:
         """The bytes that one Gateway has read from the disk for fetches, and has not sent yet."""
-        return self._of_gateway(8)
+        return self._share_per_gateway(8)
 
     @property
-    def fetch_response(self) -> int:
+    def fetch_response_bytes(self) -> int:
         """The bytes of records in one response. The ceiling is the default of a Kafka broker's ``fetch.max.bytes``."""
-        return min(self.loaded_fetches // 4, 55 * MIB)
+        return min(self.loaded_fetch_bytes // 4, 55 * MIB)
 
     @property
-    def tails(self) -> int:
+    def tail_cache_bytes(self) -> int:
         """The bytes of one Gateway's cache of the newest batches."""
-        return min(self._of_gateway(64), 16 * MIB)
+        return min(self._share_per_gateway(64), 16 * MIB)
 
     @property
-    def cut_batches(self) -> int:
+    def job_batch_cache_bytes(self) -> int:
         """The bytes that one Gateway keeps of the batches from which it cuts jobs."""
-        return min(self._of_gateway(64), 32 * MIB)
+        return min(self._share_per_gateway(64), 32 * MIB)
 
     @property
-    def groups(self) -> int:
+    def max_groups(self) -> int:
         """How many groups may be in use. A small group takes about 35 KiB, so they fill a seventh of the budget."""
         return max(1_000, min(4 * self.total // MIB, 10_000))
 
-    def free_buffers(self, workers: int) -> int:
+    def free_buffer_bytes(self, workers: int) -> int:
         """The bytes of unused buffers that each Gateway and each of the ``workers`` keeps."""
         return min(self.total // 16 // (self.gateways + workers), 32 * MIB)
 
-    def compaction(self, workers: int) -> int:
+    def compaction_map_bytes(self, workers: int) -> int:
         """The bytes of the map of keys in each of the ``workers``."""
         return self.total // 16 // workers
 
-    def _of_gateway(self, divisor: int) -> int:
+    def _share_per_gateway(self, divisor: int) -> int:
         return max(self.total // divisor // self.gateways, MIB)

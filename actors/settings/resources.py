@@ -32,16 +32,16 @@ from logeion.log.config import (
     Needs,
     TopicConfig,
     Value,
-    anything,
-    between,
-    one_of,
+    accept_any_value,
+    choice_validator,
+    range_validator,
 )
 from logeion.wire.errors import KafkaError
 
 from ..metadata.image import CORDONED
 from ..rules.queue_settings import DEAD_LETTER_PREFIX, EARLIEST, KEYS, LATEST, QueueSettings, duration_ms
 from ..rules.topic_names import check_name
-from ..rules.topic_patterns import compiled
+from ..rules.topic_patterns import compile_pattern
 from .log_levels import LEVELS, LOGGERS
 
 TOPIC, BROKER, LOGGER, GROUP, CLIENT_METRICS = "topic", "broker", "broker-logger", "group", "client-metrics"
@@ -51,37 +51,39 @@ LOSSES = "losses"
 _HOUR_MS = 3_600_000
 
 
-def _table(needs: Needs, *rows: tuple[str, str, str, Callable[[Value], str], str]) -> dict[str, TopicConfig]:
+def _build_config_table(
+    needs: Needs, *rows: tuple[str, str, str, Callable[[Value], str], str]
+) -> dict[str, TopicConfig]:
     return {row[0]: TopicConfig(*row, needs) for row in rows}
 
 
-THROTTLES: dict[str, TopicConfig] = _table(
+THROTTLES: dict[str, TopicConfig] = _build_config_table(
     NO_LEVEL,
     (
         "follower.replication.throttled.rate",
         LONG,
         str(LONG_MAX),
-        between(0, LONG_MAX),
+        range_validator(0, LONG_MAX),
         "bytes per second that throttled followers on this broker may fetch (KIP-73)",
     ),
     (
         "leader.replication.throttled.rate",
         LONG,
         str(LONG_MAX),
-        between(0, LONG_MAX),
+        range_validator(0, LONG_MAX),
         "bytes per second that leaders on this broker may send to throttled followers (KIP-73)",
     ),
     (
         "replica.alter.log.dirs.io.max.bytes.per.second",
         LONG,
         str(LONG_MAX),
-        between(0, LONG_MAX),
+        range_validator(0, LONG_MAX),
         "has no effect: a broker has one log directory, so no replica moves between directories",
     ),
 )
 
 
-def ip_of(text: str) -> str:
+def normalize_ip(text: str) -> str:
     """The one spelling of an IP address; "" if the text is no IP address."""
     try:
         return str(ipaddress.ip_address(text.strip("[] ").removeprefix("::ffff:")))
@@ -90,39 +92,57 @@ def ip_of(text: str) -> str:
 
 
 @lru_cache(maxsize=4)
-def limits_by_address(text: str) -> dict[str, int]:
+def parse_per_ip_limits(text: str) -> dict[str, int]:
     """The value of max.connections.per.ip.overrides as a table. Raises ValueError."""
     found = {}
     for item in filter(str.strip, text.split(",")):
         address, _, count = item.strip().rpartition(":")
-        if not ip_of(address) or not re.fullmatch("[0-9]{1,10}", count):
+        if not normalize_ip(address) or not re.fullmatch("[0-9]{1,10}", count):
             raise ValueError(f"{item[:200]!r} is not ADDRESS:COUNT, for example 10.0.0.7:200")
-        found[ip_of(address)] = int(count)
+        found[normalize_ip(address)] = int(count)
     return found
 
 
-def _overrides(value: Value) -> str:
+def _check_per_ip_overrides(value: Value) -> str:
     try:
-        limits_by_address(str(value))
+        parse_per_ip_limits(str(value))
     except ValueError as error:
         return str(error)
     return ""
 
 
-CONNECTIONS: dict[str, TopicConfig] = _table(
+CONNECTIONS: dict[str, TopicConfig] = _build_config_table(
     SETTINGS_1,
-    ("max.connections", INT, str(INT_MAX), between(1, INT_MAX), "the most open connections of all clients together"),
-    ("max.connections.per.ip", INT, str(INT_MAX), between(1, INT_MAX), "the most open connections from one IP address"),
-    ("max.connections.per.ip.overrides", STRING, "", _overrides, "the limits of single addresses, as ADDRESS:COUNT,…"),
+    (
+        "max.connections",
+        INT,
+        str(INT_MAX),
+        range_validator(1, INT_MAX),
+        "the most open connections of all clients together",
+    ),
+    (
+        "max.connections.per.ip",
+        INT,
+        str(INT_MAX),
+        range_validator(1, INT_MAX),
+        "the most open connections from one IP address",
+    ),
+    (
+        "max.connections.per.ip.overrides",
+        STRING,
+        "",
+        _check_per_ip_overrides,
+        "the limits of single addresses, as ADDRESS:COUNT,…",
+    ),
 )
 
 
-def _all_or_none(value: Value) -> str:
+def _check_wildcard_or_empty(value: Value) -> str:
     return "" if value in ([], ["*"]) else "a broker has one log directory: write * for it"
 
 
-PLACEMENT: dict[str, TopicConfig] = _table(
-    SETTINGS_1, (CORDONED, LIST, "", _all_or_none, "* keeps new replicas off this broker (KIP-1066)")
+PLACEMENT: dict[str, TopicConfig] = _build_config_table(
+    SETTINGS_1, (CORDONED, LIST, "", _check_wildcard_or_empty, "* keeps new replicas off this broker (KIP-1066)")
 )
 
 _DEFAULTS = TOPIC_CONFIGS | BROKER_ONLY
@@ -137,12 +157,12 @@ BROKER_CONFIGS: dict[str, TopicConfig] = {
 }
 
 
-def _offset_reset(value: Value) -> str:
+def _check_offset_reset(value: Value) -> str:
     known = value in (EARLIEST, LATEST) or duration_ms(str(value)) is not None
     return "" if known else "must be earliest, latest, or a duration such as by_duration:PT1H"
 
 
-def _dead_letter_topic(value: Value) -> str:
+def _check_dead_letter_topic(value: Value) -> str:
     if not value:
         return ""
     try:
@@ -152,7 +172,7 @@ def _dead_letter_topic(value: Value) -> str:
     return "" if str(value).startswith(DEAD_LETTER_PREFIX) else f"the name must begin with {DEAD_LETTER_PREFIX}"
 
 
-def _of_queues(
+def _queue_setting_row(
     field: str, check: Callable[[Value], str], doc: str
 ) -> tuple[str, str, str, Callable[[Value], str], str]:
     """The row for a field of ``QueueSettings``, which has its key, type and default."""
@@ -162,41 +182,56 @@ def _of_queues(
 
 DEAD_LETTER_TOPIC = KEYS["dead_letter_topic"]
 
-_HEARTBEAT = (INT, "5000", between(1, 15_000), "time between two heartbeats of a member")
-_SESSION = (INT, "45000", between(1, 60_000), "time without a heartbeat after which a member is removed from the group")
-_HALF_A_DAY = between(0, 12 * _HOUR_MS)
+_HEARTBEAT = (INT, "5000", range_validator(1, 15_000), "time between two heartbeats of a member")
+_SESSION = (
+    INT,
+    "45000",
+    range_validator(1, 60_000),
+    "time without a heartbeat after which a member is removed from the group",
+)
+_HALF_A_DAY = range_validator(0, 12 * _HOUR_MS)
 
 # The nodes' settings narrow some of these ranges (``group_settings``).
-GROUP_CONFIGS: dict[str, TopicConfig] = _table(
+GROUP_CONFIGS: dict[str, TopicConfig] = _build_config_table(
     SETTINGS_1,
     ("consumer.heartbeat.interval.ms", *_HEARTBEAT),
     ("consumer.session.timeout.ms", *_SESSION),
 )
-GROUP_CONFIGS |= _table(
+GROUP_CONFIGS |= _build_config_table(
     SHARE_1,
     ("share.heartbeat.interval.ms", *_HEARTBEAT),
     ("share.session.timeout.ms", *_SESSION),
-    _of_queues("offset_reset", _offset_reset, "where a share group begins in a partition that is new to it"),
-    _of_queues(
+    _queue_setting_row(
+        "offset_reset", _check_offset_reset, "where a share group begins in a partition that is new to it"
+    ),
+    _queue_setting_row(
         "isolation_level",
-        one_of("read_uncommitted", "read_committed"),
+        choice_validator("read_uncommitted", "read_committed"),
         "read_committed leaves out the records of open and aborted transactions",
     ),
-    _of_queues("lock_ms", _HALF_A_DAY, "how long a member may hold a record without renewing its lock"),
-    _of_queues("delivery_limit", between(1, 25), "how often a record is delivered before it is dead"),
-    _of_queues("locks_max", between(1, 10_000), "the most records in flight in one partition"),
-    _of_queues("may_renew", anything, "whether members may renew their locks (KIP-1222)"),
+    _queue_setting_row("lock_ms", _HALF_A_DAY, "how long a member may hold a record without renewing its lock"),
+    _queue_setting_row("delivery_limit", range_validator(1, 25), "how often a record is delivered before it is dead"),
+    _queue_setting_row("locks_max", range_validator(1, 10_000), "the most records in flight in one partition"),
+    _queue_setting_row("may_renew", accept_any_value, "whether members may renew their locks (KIP-1222)"),
 )
-GROUP_CONFIGS |= _table(
+GROUP_CONFIGS |= _build_config_table(
     SHARE_2,
-    _of_queues("dead_letter_topic", _dead_letter_topic, "the topic for rejected and exhausted records (KIP-1191)"),
-    _of_queues("copies_records", anything, "whether a dead letter has its record's key, value and headers"),
+    _queue_setting_row(
+        "dead_letter_topic", _check_dead_letter_topic, "the topic for rejected and exhausted records (KIP-1191)"
+    ),
+    _queue_setting_row(
+        "copies_records", accept_any_value, "whether a dead letter has its record's key, value and headers"
+    ),
 )
-GROUP_CONFIGS |= _table(
+GROUP_CONFIGS |= _build_config_table(
     SHARE_1,
-    _of_queues("retry_delay_ms", _HALF_A_DAY, "the delay before a record's second delivery; it doubles each time"),
-    _of_queues("retry_delay_max_ms", _HALF_A_DAY, "the longest delay before a further delivery"),
-    _of_queues("overtake", anything, "whether any number of later records may pass an unfinished record"),
+    _queue_setting_row(
+        "retry_delay_ms", _HALF_A_DAY, "the delay before a record's second delivery; it doubles each time"
+    ),
+    _queue_setting_row("retry_delay_max_ms", _HALF_A_DAY, "the longest delay before a further delivery"),
+    _queue_setting_row(
+        "overtake", accept_any_value, "whether any number of later records may pass an unfinished record"
+    ),
 )
 
 _MATCHES = re.compile(
@@ -204,36 +239,42 @@ _MATCHES = re.compile(
 )
 
 
-def _matches(value: Value) -> str:
+def _check_match_patterns(value: Value) -> str:
     assert isinstance(value, list)
     for item in value:
         found = _MATCHES.fullmatch(item)
         try:
             # RE2, because Python's ``re`` may take minutes, or all of the stack, only to compile a pattern.
-            compiled(found["pattern"] if found is not None else "(")
+            compile_pattern(found["pattern"] if found is not None else "(")
         except ValueError:
             return f"{item[:200]!r} is not PROPERTY=PATTERN, for example client_id=billing.*"
     return ""
 
 
-CLIENT_METRICS_CONFIGS: dict[str, TopicConfig] = _table(
+CLIENT_METRICS_CONFIGS: dict[str, TopicConfig] = _build_config_table(
     SETTINGS_1,
     (
         "interval.ms",
         INT,
         "300000",
-        between(100, _HOUR_MS),
+        range_validator(100, _HOUR_MS),
         "time between two pushes of metrics (KIP-714); no effect yet: no client is asked to push",
     ),
-    ("match", LIST, "", _matches, "the clients that push metrics, as PROPERTY=PATTERN; empty is all clients"),
-    ("metrics", LIST, "", anything, "the metrics to push, by prefixes of their names; * is all metrics"),
+    (
+        "match",
+        LIST,
+        "",
+        _check_match_patterns,
+        "the clients that push metrics, as PROPERTY=PATTERN; empty is all clients",
+    ),
+    ("metrics", LIST, "", accept_any_value, "the metrics to push, by prefixes of their names; * is all metrics"),
 )
 
 # Kafka's words, as they are written; the default is the setting log.level of the node's configuration.
-LOGGER_CONFIGS: dict[str, TopicConfig] = _table(
+LOGGER_CONFIGS: dict[str, TopicConfig] = _build_config_table(
     SETTINGS_1,
     *(
-        (name, STRING, "INFO", one_of(*LEVELS), "the log level of this logger and the loggers below it")
+        (name, STRING, "INFO", choice_validator(*LEVELS), "the log level of this logger and the loggers below it")
         for name in LOGGERS
     ),
 )

@@ -46,7 +46,7 @@ class TieringSection(Section, frozen=True, kw_only=True):
     def on(self) -> bool:
         return bool(self.url)
 
-    def faults(self) -> Iterator[tuple[str, str]]:
+    def find_invalid_settings(self) -> Iterator[tuple[str, str]]:
         """The keys with unusable values, each with the remedy. A value is not quoted: it may have a password."""
         if self.url and not re.fullmatch(_URL, self.url, re.ASCII):
             yield "url", "write file:///PATH, or s3://BUCKET[/PREFIX] of letters, digits and ._=- without keys"

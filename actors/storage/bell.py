@@ -35,17 +35,17 @@ _NUMBER: Final = struct.Struct("=q")
 _ZERO: Final = bytes(SLOT)
 
 
-def slot_of(topic_id: str, partition: int) -> int:
+def partition_slot(topic_id: str, partition: int) -> int:
     """The slot of this partition, from 1 on."""
     return 1 + (zlib.crc32(topic_id.encode()) + partition) % (SLOTS - 1)
 
 
-def salt_of(topic_id: str, partition: int) -> int:
+def partition_salt(topic_id: str, partition: int) -> int:
     """What makes the stamps of this partition differ from those of others."""
     return int.from_bytes(hashlib.blake2b(f"{topic_id}-{partition}".encode(), digest_size=7).digest())
 
 
-def stamp_of(salt: int, state: Advanced) -> int:
+def state_stamp(salt: int, state: Advanced) -> int:
     """The stamp of this state. The hash of integers is the same in all processes of a node."""
     return hash((salt, state.epoch, state.high_watermark, state.log_start, state.local_start, state.end))
 
@@ -64,7 +64,7 @@ class Ringer:
         self._stamp = 0
         self._fd = -1
 
-    def ring(self, stamp: int = 0) -> bool:
+    def notify_gateways(self, stamp: int = 0) -> bool:
         """Make all Gateways read the partition's file again, but for those that have the state with this stamp.
 
         The bell stays open until ``close``.
@@ -112,13 +112,13 @@ class BellReader:
         with contextlib.suppress(OSError):
             if self._fd < 0:
                 self._fd = self._files.open(self._path, os.O_RDWR | os.O_CREAT)
-            if not _is_whole(self._files.pread(self._fd, SIZE, 0)):
+            if not _is_complete_file(self._files.pread(self._fd, SIZE, 0)):
                 # For another Gateway this is a ring of all slots.
                 self._files.write_all(self._fd, [self._chance.randbytes(SIZE)], 0)
             self._last_read = self._files.pread(self._fd, SIZE, 0)
-            self.works = _is_whole(self._last_read)
+            self.works = _is_complete_file(self._last_read)
 
-    def rung(self, slots: Iterable[int]) -> list[int]:
+    def poll_changed_slots(self, slots: Iterable[int]) -> list[int]:
         """Those of these slots that were rung since the last call; all of them if the file has failed."""
         try:
             now = self._files.pread(self._fd, SIZE, 0)
@@ -126,15 +126,15 @@ class BellReader:
             now = b""
         if now == self._last_read:
             return []
-        if not _is_whole(now):
+        if not _is_complete_file(now):
             self.works = False
             return list(slots)
         old, new = memoryview(self._last_read).cast("Q"), memoryview(now).cast("Q")
         self._last_read = now
         return [slot for slot in slots if old[slot] != new[slot]]
 
-    def shows(self, slot: int, stamp: int) -> bool:
-        """Whether the slot's last ring before ``rung`` had this stamp."""
+    def slot_has_stamp(self, slot: int, stamp: int) -> bool:
+        """Whether the slot's last ring before ``poll_changed_slots`` had this stamp."""
         return self.works and bool(_NUMBER.unpack_from(self._last_read, slot * SLOT)[0] == stamp)
 
     def close(self) -> None:
@@ -144,5 +144,5 @@ class BellReader:
             self._files.close(fd)
 
 
-def _is_whole(data: bytes) -> bool:
+def _is_complete_file(data: bytes) -> bool:
     return len(data) == SIZE and data[:SLOT] != _ZERO

@@ -39,7 +39,9 @@ def cache_directory(run_dir: Path) -> str:
     return f"{run_dir}/tiering-cache"
 
 
-def lay_out(name: str, batches: Data, start: int, end: int, aborted: Iterable[Ended]) -> tuple[ChunkCached, list[Data]]:
+def encode_chunk(
+    name: str, batches: Data, start: int, end: int, aborted: Iterable[Ended]
+) -> tuple[ChunkCached, list[Data]]:
     """The description and the bytes of a file for the offsets from ``start`` to ``end``. The batches must be sound."""
     entries, position, size = bytearray(), 0, len(batches)
     while position < size:
@@ -56,7 +58,7 @@ def lay_out(name: str, batches: Data, start: int, end: int, aborted: Iterable[En
     return chunk, [batches, entries + txn_index.encode(reversed(aborts))]
 
 
-def take(
+def read_slice(
     files: Files, directory: str, chunk: ChunkCached, offset: int, end: int, max_bytes: int, committed: bool
 ) -> RemoteSlice | None:
     """The batches from ``offset`` to below ``end``: at most ``max_bytes``, but at least one. The caller releases them.
@@ -66,20 +68,22 @@ def take(
     """
     file = Descriptor(files, f"{directory}/{chunk.name}")
 
-    def last_entry(key: int, field: int) -> tuple[int, tuple[int, int]]:
-        return index.rank(lambda size, at: file.read(size, chunk.size + at), ENTRY, chunk.batches, key, field=field)
+    def find_index_entry(key: int, field: int) -> tuple[int, tuple[int, int]]:
+        return index.bisect_entries(
+            lambda size, at: file.read(size, chunk.size + at), ENTRY, chunk.batches, key, field=field
+        )
 
     try:
-        before, (_, position) = last_entry(offset - 1, 0)
+        before, (_, position) = find_index_entry(offset - 1, 0)
         position = max(position, 0)
-        count = max(last_entry(position + max_bytes, 1)[0], before + 1)
+        count = max(find_index_entry(position + max_bytes, 1)[0], before + 1)
         if end < chunk.end:
-            count = min(count, last_entry(end - 1, 0)[0])
+            count = min(count, find_index_entry(end - 1, 0)[0])
         if count <= before:
             return None
         last, behind = ENTRY.unpack(files.read_exactly(file.fd, ENTRY.size, chunk.size + (count - 1) * ENTRY.size))
         first = int.from_bytes(files.read_exactly(file.fd, 8, position), "big")
-        aborted = _aborted(files, file, chunk, first, last) if committed and chunk.aborts else []
+        aborted = _read_aborted_transactions(files, file, chunk, first, last) if committed and chunk.aborts else []
         piece = ByteRange(file, position, behind - position, first, min(first, chunk.start))
         file.retain()
         return RemoteSlice(chunk.name, piece, aborted)
@@ -87,9 +91,11 @@ def take(
         file.release()
 
 
-def _aborted(files: Files, file: Descriptor, chunk: ChunkCached, first: int, last: int) -> list[Ended]:
+def _read_aborted_transactions(
+    files: Files, file: Descriptor, chunk: ChunkCached, first: int, last: int
+) -> list[Ended]:
     begin, found = chunk.size + chunk.batches * ENTRY.size, []
-    for abort in txn_index.ending_from(
+    for abort in txn_index.read_aborts_from(
         lambda size, at: files.read_exactly(file.fd, size, begin + at), chunk.aborts, first
     ):
         if abort.first_offset <= last:

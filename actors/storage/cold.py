@@ -27,7 +27,7 @@ Range = TypeVar("Range", bound=ByteRange | FileRange)
 
 
 class ColdReads:
-    """The threads for cold reads, shared by all readers of a process. Each ``load`` has one piece under way at a time,
+    """The threads for cold reads, shared by all readers of a process. Each ``load_into_page_cache`` has one piece under way at a time,
     so that the readers take turns."""
 
     def __init__(self, system: System) -> None:
@@ -35,30 +35,30 @@ class ColdReads:
         self._files = system.files
         self._threads: Executor | None = None
 
-    def warm(self, slices: Sequence[ByteRange | FileRange], done: Callable[[], None]) -> bool:
+    def ensure_cached(self, slices: Sequence[ByteRange | FileRange], done: Callable[[], None]) -> bool:
         """Whether all of these slices can be sent now; if not, ``done`` is called in the loop once they can."""
-        if missing := self.missing(slices):
-            self.load(missing, done)
+        if missing := self.uncached_slices(slices):
+            self.load_into_page_cache(missing, done)
         return not missing
 
-    def missing(self, slices: Sequence[Range]) -> list[Range]:
+    def uncached_slices(self, slices: Sequence[Range]) -> list[Range]:
         """The slices that are not wholly in the page cache."""
         is_cached = self._files.is_cached
         return [piece for piece in slices if not is_cached(piece.fd, piece.position, piece.size)]
 
-    def load(self, slices: Sequence[ByteRange | FileRange], done: Callable[[], None]) -> None:
+    def load_into_page_cache(self, slices: Sequence[ByteRange | FileRange], done: Callable[[], None]) -> None:
         """Bring these slices into the page cache, and then call ``done`` in the loop."""
         if self._threads is None:
-            self._threads = self._system.threads(THREADS, "cold")
+            self._threads = self._system.create_executor(THREADS, "cold")
         pieces = [
             (piece.fd, at, min(PIECE, piece.position + piece.size - at))
             for piece in slices
             for at in range(piece.position, piece.position + piece.size, PIECE)
         ]
         pieces.reverse()
-        self._next(pieces, done)
+        self._load_next_piece(pieces, done)
 
-    def _next(self, pieces: list[tuple[int, int, int]], done: Callable[[], None]) -> None:
+    def _load_next_piece(self, pieces: list[tuple[int, int, int]], done: Callable[[], None]) -> None:
         threads = self._threads
         if not pieces or threads is None:
             done()
@@ -66,10 +66,10 @@ class ColdReads:
         fd, at, size = pieces.pop()
         loop = self._system.loop
         if self._files.is_cached(fd, at, size):
-            loop.call_soon(self._next, pieces, done)
+            loop.call_soon(self._load_next_piece, pieces, done)
             return
         future = threads.submit(self._files.load, fd, at, size)
-        future.add_done_callback(lambda _: loop.call_soon_threadsafe(self._next, pieces, done))
+        future.add_done_callback(lambda _: loop.call_soon_threadsafe(self._load_next_piece, pieces, done))
 
     def close(self) -> None:
         """Read nothing more. Reads that are under way come to their end."""

@@ -48,13 +48,13 @@ class Commits:
             if self._steps >= BUSY_STEPS and not self._closed:
                 self._begin_period()
 
-    def save(self) -> None:
+    def save_high_watermark(self) -> None:
         """Write the high watermark now, if the log is busy.
 
         A failed log is skipped: after a failed truncation its offsets do not match its files.
         """
-        if self._timer is not None and self._log.failed is None:
-            self._log.state.write()
+        if self._timer is not None and self._log.fatal_error is None:
+            self._log.state.write_state()
 
     def close(self) -> None:
         """Write what is deferred, and each later step at once. The log must still have its lock."""
@@ -72,12 +72,12 @@ class Commits:
         if self._steps < BUSY_STEPS:
             self._stop_deferring()
         else:
-            self.save()
+            self.save_high_watermark()
             self._begin_period()
 
     def _stop_deferring(self) -> None:
         if self._timer is not None:
-            self.save()
+            self.save_high_watermark()
             self._timer.cancel()
             self._timer, self._steps = None, 0
             self._on_calm()

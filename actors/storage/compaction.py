@@ -95,10 +95,10 @@ class Compaction(Component):
         """Whether a compaction is under way."""
         return self._line is not None
 
-    def arm(self) -> None:
+    def schedule_next(self) -> None:
         """Schedule the next compaction of a compacted log, unless the log rests or one is under way or due."""
-        if self._log.config.compact and not self._log.resting and self._line is None and self._timer is None:
-            self._timer = self.after(SOON_S if self._soon or self._backlog.urgency else CHECK_S, self.begin)
+        if self._log.config.compact and not self._log.is_suspended and self._line is None and self._timer is None:
+            self._timer = self.call_later(SOON_S if self._soon or self._backlog.urgency else CHECK_S, self.begin)
             self._soon = False
 
     def begin(self) -> None:
@@ -108,43 +108,45 @@ class Compaction(Component):
         self._timer = None
         if self._line is None:
             self._line = Line(self.pacer, self.loop, background=True)
-            self._line.add(self._work())
+            self._line.add(self._compact_if_due())
 
-    def _work(self) -> Steps[None]:
+    def _compact_if_due(self) -> Steps[None]:
         try:
             if self._has_long_history() and self._room() > 0:
                 self._log.roll()
                 self._soon = True
             # A check that finds no work must not keep the log from resting.
-            if self._log.failed is not None or (self._may_fit() and is_due(self._log, self._now_ms())):
-                self._backlog.on_due(self._log.size, self.loop.time())
-                self._measure_backlog(self._log.active.base, self._log.active.size)
+            if self._log.fatal_error is not None or (self._may_fit_on_disk() and is_due(self._log, self._now_ms())):
+                self._backlog.on_compaction_due(self._log.size, self.loop.time())
+                self._measure_backlog(self._log.active_segment.base, self._log.active_segment.size)
                 with Claim("a map of keys") as claim:
                     yield claim
                     steps = compaction(self._log, self._now_ms(), map_bytes=self._map_bytes)
-                    yield from self._until_disk_full(self._off_loop(steps))
+                    yield from self._run_until_disk_full(self._run_syncs_as_disk_jobs(steps))
             else:
                 self._backlog.on_idle()
         except StorageError as error:
             log.warning("compaction of %s: %s", self._name, error)
-            if self._log.failed is not None or isinstance(error, DamageError):
+            if self._log.fatal_error is not None or isinstance(error, DamageError):
                 self._fatal(error)
         self._stop_measuring()
         self._line = None
-        if self._log.unsynced and self._log.failed is None:
+        if self._log.unsynced_segments and self._log.fatal_error is None:
             self._sync()
-        self.arm()
+        self.schedule_next()
 
     def _measure_backlog(self, base: int, size: int) -> None:
         """``base`` and ``size`` are those of the active segment at the last measurement."""
         of, warned = self._log, self._backlog.cannot_keep_up
         appended = sum(of.segments[later].size for later in of.segments.irange(base)) - size
-        self._backlog.on_measured(max(appended, 0), self.loop.time())
+        self._backlog.on_growth_measured(max(appended, 0), self.loop.time())
         if self.warning and not warned:
             log.warning("%s", self.warning)
         if self._line is not None:
             self.pacer.set_urgency(self._line, self._backlog.urgency)
-        self._measure_timer = self.after(MEASURE_S, self._measure_backlog, of.active.base, of.active.size)
+        self._measure_timer = self.call_later(
+            MEASURE_S, self._measure_backlog, of.active_segment.base, of.active_segment.size
+        )
 
     def _stop_measuring(self) -> None:
         if self._measure_timer is not None:
@@ -153,41 +155,41 @@ class Compaction(Component):
         if self._line is not None:
             self.pacer.set_urgency(self._line, 0.0)
 
-    def _off_loop(self, steps: Steps[None]) -> Steps[None]:
+    def _run_syncs_as_disk_jobs(self, steps: Steps[None]) -> Steps[None]:
         """The same steps, with a disk job for each one that syncs."""
         results: list[Need | StorageError] = []
 
-        def ended(resume: Callable[[], None], result: Callable[[], Need]) -> None:
+        def on_job_done(resume: Callable[[], None], result: Callable[[], Need]) -> None:
             try:
                 results.append(result())
             except StorageError as error:
                 results.append(error)
-                if self._log.failed is not None:
+                if self._log.fatal_error is not None:
                     self._fatal(error)  # at once, because no request may meet a half-done swap
                     return
             resume()
 
-        def begin(resume: Callable[[], None]) -> None:
+        def queue_disk_job(resume: Callable[[], None]) -> None:
             step: Callable[[], Need] = partial(next, steps, None)
-            self._jobs.add("compaction", step, partial(ended, resume), urgent=False, keeps_journal=True)
+            self._jobs.add("compaction", step, partial(on_job_done, resume), urgent=False, keeps_journal=True)
 
         with closing(steps):
             for need in steps:
                 while isinstance(need, Syncs):
-                    yield Wait(begin)
+                    yield Wait(queue_disk_job)
                     if isinstance(result := results.pop(), StorageError):
                         raise result
                     need = result
                 yield need
 
     def _has_long_history(self) -> bool:
-        active = self._log.active.size
+        active = self._log.active_segment.size
         return self._is_replayed and active > max(REPLAYED_BYTES, self._log.size - active)
 
-    def _may_fit(self) -> bool:
+    def _may_fit_on_disk(self) -> bool:
         return self.loop.time() >= self._room_needed_until or self._room() > self._room_needed
 
-    def _until_disk_full(self, steps: Steps[None]) -> Steps[None]:
+    def _run_until_disk_full(self, steps: Steps[None]) -> Steps[None]:
         check_at = self.loop.time()
         for step in steps:
             if self.loop.time() >= check_at:

@@ -29,12 +29,12 @@ class CompactionBacklog:
         share = (max(self._growth, self._last_growth) - CALM_GROWTH) / (URGENT_GROWTH - CALM_GROWTH)
         return min(max(share, 0.0), 1.0)
 
-    def on_due(self, size: int, now: float) -> None:
+    def on_compaction_due(self, size: int, now: float) -> None:
         """A compaction of a log of this size begins, or waits for that of another log."""
         self._size, self._last_growth, self._growth = max(size, SIZE_MIN), self._growth, 0.0
-        self.on_measured(0, now)
+        self.on_growth_measured(0, now)
 
-    def on_measured(self, appended: int, now: float) -> None:
+    def on_growth_measured(self, appended: int, now: float) -> None:
         """The log has got this number of bytes since the last call."""
         self._growth += appended / self._size
         if max(self._growth, self._last_growth) < 1:

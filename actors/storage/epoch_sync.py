@@ -11,22 +11,22 @@ from .shared_syncs import Job, SharedSyncs
 
 
 class EpochSync:
-    """Queues the handle of ``StateFiles.draft_epoch``. After ``on_ended``, ``error`` is the result."""
+    """Queues the handle of ``StateFiles.draft_epoch_checkpoint``. After ``on_ended``, ``error`` is the result."""
 
     def __init__(self, log: Log, handle: SyncHandle, syncs: SharedSyncs, on_ended: Callable[[], object]) -> None:
-        self.device: int = log.store.files.identity(log.active.fd)[0]
+        self.device: int = log.store.files.identity(log.active_segment.fd)[0]
         self.topic: str = log.store.directory.rpartition("-")[0]
         self.error: StorageError | None = None
         self._handle = handle
         self._on_ended: Callable[[], object] | None = on_ended
-        syncs.add(Job(self, urgent=True))
+        syncs.queue_job(Job(self, urgent=True))
 
-    def prepare(self, job: Job) -> bool:
+    def prepare_sync(self, job: Job) -> bool:
         """See ``shared_syncs.Waiting``."""
         job.handle = self._handle
         return True
 
-    def note(self, job: Job) -> Callable[[], object]:
+    def record_sync_result(self, job: Job) -> Callable[[], object]:
         """See ``shared_syncs.Waiting``."""
         self._handle.discard()
         on_ended, self._on_ended, self.error = self._on_ended, None, job.error

@@ -29,7 +29,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     cluster_id: str = ""
 
 
-def load(data_dir: Path, node: int, fresh_directory_id: str, files: Files | None = None) -> Identity:
+def load_or_create(data_dir: Path, node: int, fresh_directory_id: str, files: Files | None = None) -> Identity:
     """The identity in this data directory; if there is none, a new one is written. Raises like ``read`` and
     ``save``."""
     files = files or Files()
@@ -72,7 +72,7 @@ def read(data_dir: Path, node: int, files: Files | None = None) -> Identity | No
     return Identity(node=node, directory_id=fields["directory.id"], cluster_id=fields.get("cluster.id", ""))
 
 
-def joined(data_dir: Path, identity: Identity, cluster_id: str, files: Files | None = None) -> Identity:
+def adopt_cluster_id(data_dir: Path, identity: Identity, cluster_id: str, files: Files | None = None) -> Identity:
     """The identity with this cluster's id, which is written if the file has none yet. Raises ``ConfigError`` if the
     data belongs to another cluster."""
     if identity.cluster_id == cluster_id:
@@ -87,7 +87,7 @@ def joined(data_dir: Path, identity: Identity, cluster_id: str, files: Files | N
     return identity
 
 
-def text(identity: Identity) -> str:
+def format_properties(identity: Identity) -> str:
     """The file's content."""
     return (
         f"version=1\ncluster.id={identity.cluster_id}\nnode.id={identity.node}\n"
@@ -99,7 +99,7 @@ def save(data_dir: Path, identity: Identity, files: Files) -> None:
     """Write the file, durably; raises ``StorageError``."""
     path = data_dir / NAME
     try:
-        files.replace_file(str(path), text(identity).encode(), durable=True)
+        files.replace_file(str(path), format_properties(identity).encode(), durable=True)
         files.sync_dir(str(data_dir))
     except OSError as error:
         raise StorageError(f"{path}: cannot be written: {error.strerror}", path) from error

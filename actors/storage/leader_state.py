@@ -95,7 +95,7 @@ class StateFile:
             self._files.close(fd)
 
 
-def _nothing(fd: int, size: int, at: int) -> bytes:
+def _read_nothing(fd: int, size: int, at: int) -> bytes:
     """The read function of a reader without a file."""
     return b""
 
@@ -107,7 +107,7 @@ class StateReader:
     def __init__(self) -> None:
         self._files: Files | None = None
         self._fd = -1
-        self._pread: Callable[[int, int, int], bytes] = _nothing
+        self._pread: Callable[[int, int, int], bytes] = _read_nothing
         self._seen = b""
 
     @property
@@ -144,4 +144,4 @@ class StateReader:
         files, self._files = self._files, None
         if files is not None:
             files.close(self._fd)
-            self._fd, self._pread, self._seen = -1, _nothing, b""
+            self._fd, self._pread, self._seen = -1, _read_nothing, b""

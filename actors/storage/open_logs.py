@@ -12,7 +12,7 @@ CANDIDATES_MAX = 32
 class Idle(Protocol):
     """A log with its role."""
 
-    def rest(self) -> bool:
+    def close_files_if_idle(self) -> bool:
         """Close the log's files.
 
         Returns False if the log was used since the last call, or if something is under way.
@@ -28,17 +28,17 @@ class OpenLogs:
         self.closing_many: bool = False
         self._open: OrderedDict[Idle, None] = OrderedDict()
 
-    def opened(self, log: Idle) -> None:
+    def on_log_opened(self, log: Idle) -> None:
         """This log has opened its files, for the first time or again."""
         self._open[log] = None
         # Each log gets a second chance. If all are in use, the limit is exceeded.
         for _ in range(min(2 * len(self._open), CANDIDATES_MAX) if len(self._open) > self.most else 0):
             oldest, _ = self._open.popitem(last=False)
-            if oldest is log or not oldest.rest():
+            if oldest is log or not oldest.close_files_if_idle():
                 self._open[oldest] = None
             elif len(self._open) <= self.most:
                 return
 
-    def closed(self, log: Idle) -> None:
+    def on_log_closed(self, log: Idle) -> None:
         """This log has closed its files."""
         self._open.pop(log, None)

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from ..component import Component
-from ..lanes.lane import run_as
+from ..lanes.lane import run_as_actor
 
 # Logs that no request has needed ``UNUSED_S`` after their start are opened too, one in each pause: a damaged log is
 # found within minutes on a full node, and retention and compaction go on.
@@ -44,47 +44,47 @@ class Openings(Component):
         self._has_idle_timer = False
         self._began = 0.0
 
-    def need(self, actor: Unopened) -> None:
+    def open_soon(self, actor: Unopened) -> None:
         """Open this log as soon as those before it are open."""
-        self.forget(actor)
+        self.cancel_idle_open(actor)
         self._needed.append(actor)
         if not self._opening:
             self._opening = True
-            self.loop.call_soon(self._turn, TOGETHER)
+            self.loop.call_soon(self._open_next_logs, TOGETHER)
 
-    def later(self, actor: Unopened) -> None:
+    def open_when_idle(self, actor: Unopened) -> None:
         """Open this log in a quiet moment, if no request needs it before."""
         self._unused[actor] = None
         if not self._has_idle_timer:
             self._has_idle_timer = True
-            self.after(UNUSED_S, self._open_one_if_idle)
+            self.call_later(UNUSED_S, self._open_one_if_idle)
 
-    def forget(self, actor: Unopened) -> None:
+    def cancel_idle_open(self, actor: Unopened) -> None:
         """Remove this log from those that are opened in the background."""
         self._unused.pop(actor, None)
 
-    def _turn(self, count: int) -> None:
+    def _open_next_logs(self, count: int) -> None:
         # Each log opens in a task. These tasks run between the two callbacks.
-        self.loop.call_soon(self._begin)
+        self.loop.call_soon(self._record_round_start)
         count = min(count, len(self._needed))
         for _ in range(count):
             actor = self._needed.popleft()
-            run_as(actor.loop, actor.open_now)
-        self.loop.call_soon(self._end, count)
+            run_as_actor(actor.loop, actor.open_now)
+        self.loop.call_soon(self._on_round_done, count)
 
-    def _begin(self) -> None:
+    def _record_round_start(self) -> None:
         self._began = self.loop.time()
 
-    def _end(self, count: int) -> None:
+    def _on_round_done(self, count: int) -> None:
         self._opening = bool(self._needed)
         if self._opening:
             each_s = max((self.loop.time() - self._began) / count, TURN_S / TOGETHER)
-            self._turn(math.ceil(TURN_S / each_s))
+            self._open_next_logs(math.ceil(TURN_S / each_s))
 
     def _open_one_if_idle(self) -> None:
         if self._unused and not self._opening and not self._busy():
             actor, _ = self._unused.popitem(last=False)
-            run_as(actor.loop, actor.open_now)
+            run_as_actor(actor.loop, actor.open_now)
         self._has_idle_timer = bool(self._unused)
         if self._has_idle_timer:
-            self.after(PAUSE_S, self._open_one_if_idle)
+            self.call_later(PAUSE_S, self._open_one_if_idle)

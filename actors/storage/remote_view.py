@@ -13,7 +13,7 @@ from logeion.wire.errors import KafkaStorageError
 
 from .. import messages as m
 from ..component import Component
-from ..lanes.calls import OnReply, setter
+from ..lanes.calls import OnReply, future_result_setter
 from ..lanes.lane import LaneError, RefusedError, socket_path
 from ..lanes.pool import LanePool
 from ..runtime.system import System
@@ -32,7 +32,7 @@ class RemoteReadError(KafkaStorageError):
     """Remote records cannot be read now. The local log is not damaged, and clients retry."""
 
 
-def unanswered(reply: m.Message | LaneError) -> RemoteReadError:
+def error_from_reply(reply: m.Message | LaneError) -> RemoteReadError:
     """The error for what came instead of Tiering's answer."""
     cause = reply.reason if isinstance(reply, RefusedError) else f"the tiering process does not answer ({reply})"
     return RemoteReadError(f"remote records cannot be read now: {cause}")
@@ -47,23 +47,25 @@ class RemoteReads(Component):
         self.directory: str = chunk_file.cache_directory(run_dir)
         self._lanes: LanePool[str] = LanePool(system.loop, lambda name: system.dial(socket_path(run_dir, name)))
 
-    def call(self, message: m.ReadRemote | m.SearchRemote, on_reply: OnReply) -> None:
+    def send_request(self, message: m.ReadRemote | m.SearchRemote, on_reply: OnReply) -> None:
         """Ask Tiering."""
         self._lanes.call(m.TIERING, message, on_reply, ANSWER_S)
 
-    async def chunk(self, message: m.ReadRemote) -> m.ChunkCached:
+    async def fetch_chunk(self, message: m.ReadRemote) -> m.ChunkCached:
         """Wait for one chunk. Raises ``RemoteReadError``."""
         answer: asyncio.Future[m.AnyMessage | LaneError] = self.loop.create_future()
-        self.call(message, setter(answer))
+        self.send_request(message, future_result_setter(answer))
         if not isinstance(reply := await answer, m.ChunkCached):
-            raise unanswered(reply)
+            raise error_from_reply(reply)
         return reply
 
-    def take(self, chunk: m.ChunkCached, offset: int, end: int, max_bytes: int, committed: bool) -> RemoteSlice | None:
-        """See ``chunk_file.take``. Any thread may call this."""
-        return chunk_file.take(self.system.files, self.directory, chunk, offset, end, max_bytes, committed)
+    def read_slice(
+        self, chunk: m.ChunkCached, offset: int, end: int, max_bytes: int, committed: bool
+    ) -> RemoteSlice | None:
+        """See ``chunk_file.read_slice``. Any thread may call this."""
+        return chunk_file.read_slice(self.system.files, self.directory, chunk, offset, end, max_bytes, committed)
 
-    def span(self, span: m.FileSpan) -> ByteRange | None:
+    def open_span(self, span: m.FileSpan) -> ByteRange | None:
         """The batches that another reader has found; None if their chunk has left the cache. Raises ``OSError``."""
         try:
             file = Descriptor(self.system.files, f"{self.directory}/{span.chunk}")
@@ -91,12 +93,12 @@ class RemoteView:
         self._failures: dict[int, m.Message | LaneError] = {}
 
     @property
-    def waits(self) -> bool:
+    def has_pending_requests(self) -> bool:
         """Whether ``on_answer`` will be called."""
         return bool(self._asked)
 
-    def slice(self, offset: int, end: int, max_bytes: int, committed: bool) -> RemoteSlice | None:
-        """As ``chunk_file.take``; also None while the chunk is on its way.
+    def read_slice(self, offset: int, end: int, max_bytes: int, committed: bool) -> RemoteSlice | None:
+        """As ``chunk_file.read_slice``; also None while the chunk is on its way.
 
         Raises ``RemoteReadError`` if the last attempt has failed. The next one is then under way.
         """
@@ -104,7 +106,7 @@ class RemoteView:
             return None
         while chunk := next((chunk for chunk in self._chunks if chunk.start <= offset < chunk.end), None):
             try:
-                return self._reads.take(chunk, offset, end, max_bytes, committed)
+                return self._reads.read_slice(chunk, offset, end, max_bytes, committed)
             except FileNotFoundError:
                 self._chunks.remove(chunk)
             except OSError as error:
@@ -112,9 +114,9 @@ class RemoteView:
         if offset not in self._asked and len(self._asked) < PLACES_MAX:
             self._asked.add(offset)
             request = m.ReadRemote(topic_id=self._key[0], partition=self._key[1], epoch=self.epoch, offset=offset)
-            self._reads.call(request, partial(self._on_reply, offset))
+            self._reads.send_request(request, partial(self._on_reply, offset))
         if offset in self._failures:
-            raise unanswered(self._failures[offset])
+            raise error_from_reply(self._failures[offset])
         return None
 
     def _on_reply(self, offset: int, reply: m.Message | LaneError) -> None:
@@ -122,13 +124,13 @@ class RemoteView:
             self._failures.pop(offset, None)
             if reply not in self._chunks:
                 self._chunks.appendleft(reply)
-            self._answered(offset)
+            self._finish_request(offset)
             return
         self._failures[offset] = reply
         if len(self._failures) > PLACES_MAX:
             del self._failures[next(iter(self._failures))]
-        self._reads.after(AGAIN_S, self._answered, offset)
+        self._reads.call_later(AGAIN_S, self._finish_request, offset)
 
-    def _answered(self, offset: int) -> None:
+    def _finish_request(self, offset: int) -> None:
         self._asked.remove(offset)
         self._on_answer()

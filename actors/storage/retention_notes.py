@@ -11,7 +11,7 @@ AHEAD_MIN_MS, AHEAD_MAX_MS = 60_000, 86_400_000
 _YEAR_10000_MS = 253_402_300_800_000
 
 
-def describe_stall(name: str, config: LogConfig, newest_ms: int, now_ms: int) -> str:
+def format_stall_warning(name: str, config: LogConfig, newest_ms: int, now_ms: int) -> str:
     """The warning for a partition with this timestamp; empty if the timestamp does no harm."""
     if newest_ms - now_ms <= min(max(config.retention_ms, AHEAD_MIN_MS), AHEAD_MAX_MS):
         return ""

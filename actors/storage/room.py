@@ -17,7 +17,7 @@ PLENTY, PLENTY_S = 8 * 1024**3, 0.5
 
 
 class Room:
-    """The free space on one log's disk, as ``measure`` last found it. The amounts are bytes, and may be negative."""
+    """The free space on one log's disk, as ``measure_free_space`` last found it. The amounts are bytes, and may be negative."""
 
     __slots__ = ("_cause", "_directory", "_free", "_had_plenty", "_headroom", "_system", "_time")
 
@@ -28,62 +28,62 @@ class Room:
         self._cause = ""
         self._had_plenty = False
 
-    def glance(self) -> Room:
-        """``measure`` for each append, but not if a log of this worker found plenty of room a moment ago."""
+    def measure_unless_plenty(self) -> Room:
+        """``measure_free_space`` for each append, but not if a log of this worker found plenty of room a moment ago."""
         now, shared = self._time(), self._system.disk_space
         if not self._had_plenty or now >= shared.plenty_until:
-            self.measure()
+            self.measure_free_space()
             if self._had_plenty:
                 shared.plenty_until = now + PLENTY_S
         return self
 
-    def measure(self) -> Room:
+    def measure_free_space(self) -> Room:
         """Ask the file system. If it tells no size, only a failed write shows that the disk is full."""
         try:
-            free, size = self._system.files.space(self._directory)
+            free, size = self._system.files.free_and_total_bytes(self._directory)
         except OSError as error:
             self._free = 0 if error.errno == errno.ENOSPC else sys.maxsize
             self._cause = error.strerror or ""
         else:
             self._cause = ""
             self._free = free if size else sys.maxsize
-            self._headroom = reserve.headroom(self._system.config.storage.reserve_bytes, size)
+            self._headroom = reserve.headroom_bytes(self._system.config.storage.reserve_bytes, size)
         self._had_plenty = self._free - self._headroom > PLENTY
         if not self._had_plenty:
             self._system.disk_space.plenty_until = float("-inf")
         return self
 
     @property
-    def for_producers(self) -> int:
+    def free_bytes_for_producers(self) -> int:
         return self._free - self._headroom
 
     @property
-    def for_followers(self) -> int:
+    def free_bytes_for_followers(self) -> int:
         """More than producers have, so that a follower with a disk like its leader's stays in sync."""
         return self._free - self._headroom // 2
 
     @property
-    def for_compaction(self) -> int:
+    def free_bytes_for_compaction(self) -> int:
         return self._free - self._headroom // 4
 
     @property
-    def for_coordinators(self) -> int:
+    def free_bytes_for_coordinators(self) -> int:
         """The room for internal topics, which includes half of the reserve file."""
-        if self.for_followers > 0:
+        if self.free_bytes_for_followers > 0:
             return self._free
-        return self._free + reserve.above_half(self._system.config.node.data_dir, self._system.files)
+        return self._free + reserve.bytes_above_half(self._system.config.node.data_dir, self._system.files)
 
     @property
-    def is_short(self) -> bool:
+    def is_low_on_space(self) -> bool:
         """Whether producers are refused."""
-        return self.for_producers <= 0
+        return self.free_bytes_for_producers <= 0
 
     @property
     def is_exhausted(self) -> bool:
         """Whether internal topics are refused too."""
-        return self.is_short and (bool(self._cause) or self.for_coordinators <= 0)
+        return self.is_low_on_space and (bool(self._cause) or self.free_bytes_for_coordinators <= 0)
 
-    def refusal(self) -> str:
+    def format_disk_full_error(self) -> str:
         """Why records are refused, and what helps."""
         cause = self._cause or f"{self._free:,} bytes are free, and storage.reserve_bytes keeps {self._headroom:,}"
         return (

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from ..component import Component
-from ..lanes.lane import run_as
+from ..lanes.lane import run_as_actor
 
 # The pause between two rounds. A log rests once it was not used from one round to the next.
 ROUND_S = 30.0
@@ -23,24 +23,24 @@ class Rounds(Component):
         self._visits: dict[Callable[[], None], asyncio.AbstractEventLoop] = {}
         self._timer: asyncio.TimerHandle | None = None
 
-    def join(self, visit: Callable[[], None], loop: asyncio.AbstractEventLoop) -> None:
+    def register(self, visit: Callable[[], None], loop: asyncio.AbstractEventLoop) -> None:
         """Visit the actor of this loop from the next round on."""
         self._visits[visit] = loop
         if self._timer is None:
-            self._timer = self.after(self._round_s, self._begin)
+            self._timer = self.call_later(self._round_s, self._start_round)
 
-    def leave(self, visit: Callable[[], None]) -> None:
+    def unregister(self, visit: Callable[[], None]) -> None:
         """Visit this actor no more."""
         self._visits.pop(visit, None)
 
-    def _begin(self) -> None:
-        self._turn(list(self._visits), 0)
+    def _start_round(self) -> None:
+        self._visit_next_actors(list(self._visits), 0)
 
-    def _turn(self, visits: list[Callable[[], None]], first: int) -> None:
+    def _visit_next_actors(self, visits: list[Callable[[], None]], first: int) -> None:
         for visit in visits[first : first + VISITS]:
             if visit in self._visits:
-                run_as(self._visits[visit], visit)
+                run_as_actor(self._visits[visit], visit)
         if first + VISITS < len(visits):
-            self._timer = self.after(PAUSE_S, self._turn, visits, first + VISITS)
+            self._timer = self.call_later(PAUSE_S, self._visit_next_actors, visits, first + VISITS)
         else:
-            self._timer = self.after(self._round_s, self._begin) if self._visits else None
+            self._timer = self.call_later(self._round_s, self._start_round) if self._visits else None

@@ -60,10 +60,10 @@ class Waiting(Protocol):
     topic: str
     """The same for all logs of one topic."""
 
-    def prepare(self, job: Job) -> bool:
+    def prepare_sync(self, job: Job) -> bool:
         """Give the job a handle for all that is written now; False if there is nothing to sync."""
 
-    def note(self, job: Job) -> Callable[[], object]:
+    def record_sync_result(self, job: Job) -> Callable[[], object]:
         """Take note of the result. Returns a callback that tells the actor, to be run after the next sync has begun."""
 
 
@@ -79,19 +79,19 @@ class Job:
         self.handle: SyncHandle | None = None
         self.error: StorageError | None = None
 
-    def prepare(self) -> bool:
+    def acquire_sync_handle(self) -> bool:
         """Take a handle for all that is written, unless the job has one. False if there is nothing to sync.
 
         A job that a late turn leaves to the next has one. A second handle would lack the first one's directories.
         """
-        return self.handle is not None or (not self.dropped and self.log.prepare(self))
+        return self.handle is not None or (not self.dropped and self.log.prepare_sync(self))
 
     def run(self, *, synced: bool = False) -> None:
         """Wait for the device; ``synced``: the whole file system was synced since the handle was made."""
         assert self.handle is not None
         try:
             if synced:
-                self.handle.confirm()
+                self.handle.check_writeback_errors()
             else:
                 self.handle.run()
         except StorageError as error:
@@ -129,102 +129,102 @@ class SharedSyncs:
         # The jobs that threads have finished and the loop has not collected yet.
         self._done: deque[Job] = deque()
         self._planned = False
-        self._alarm = Alarm(system.loop, self._begin)
+        self._alarm = Alarm(system.loop, self._start_due_syncs)
         self._syncfs_is_reliable: dict[int, bool] = {}
         self._cleaned_at = float("-inf")
 
     def may_sync_in_loop(self) -> bool:
         """Whether the event loop may wait for a short sync itself: no other actor needs the loop or the disk."""
-        return self._urgent.idle and self._rolled.idle and self._pace.is_quick() and not self._pace.others_busy()
+        return self._urgent.idle and self._rolled.idle and self._pace.is_disk_fast() and not self._pace.others_busy()
 
     def sync_in_loop(self, job: Job) -> None:
         """Hold up the loop for this prepared job, and take note of a slow disk."""
-        self._pace.timed(job.run)
+        self._pace.run_timed_sync(job.run)
 
-    def add(self, job: Job, *, rolled: bool = False) -> None:
+    def queue_job(self, job: Job, *, rolled: bool = False) -> None:
         """Sync this log with all others that wait. A log has one job at a time."""
         (self._background if not job.urgent else self._rolled if rolled else self._urgent).waiting.append(job)
-        self._plan()
+        self._schedule_syncs()
 
     def add_renewal(self, job: Job) -> None:
         """Sync this log with the others that the journal renews now."""
         self._renewals.waiting.append(job)
-        self._plan()
+        self._schedule_syncs()
 
     def call_soon(self, callback: Callable[[], object]) -> None:
         """Call this in the next turn of the process's loop, also if the caller's actor ends before."""
         self._system.loop.call_soon(callback)
 
-    def wait(self) -> None:
+    def wait_for_syncs(self) -> None:
         """Hold up the loop until no sync is under way, and take note of the results."""
-        self.journal.wait()
+        self.journal.wait_for_sync()
         threads, self._threads = self._threads, None
         if threads is not None:
             threads.shutdown(wait=True)
         for turns in self._orders:
             for turn in list(turns.under_way):
-                self._ended(turns, turn)
+                self._on_sync_thread_done(turns, turn)
 
     # In the loop
 
-    def _plan(self) -> None:
+    def _schedule_syncs(self) -> None:
         """Schedule one sync for all logs that append in this turn of the loop."""
         if not self._planned:
             self._planned = True
-            self._system.loop.call_soon(self._begin_planned)
+            self._system.loop.call_soon(self._start_scheduled_syncs)
 
-    def _begin_planned(self) -> None:
+    def _start_scheduled_syncs(self) -> None:
         self._planned = False
-        self._begin()
+        self._start_due_syncs()
 
-    def _begin(self) -> None:
+    def _start_due_syncs(self) -> None:
         for turns in self._orders:
-            turn = turns.next(self._system.loop.time())
+            turn = turns.start_next_turn(self._system.loop.time())
             if turn is not None:
-                self._start(turns, turn)
+                self._start_sync_threads(turns, turn)
         self._alarm.set(self._urgent.deadline)
         self._alarm.set(self._rolled.deadline)
         self._alarm.set(self._renewals.deadline)
 
-    def _start(self, turns: SyncOrder[Job], turn: Turn[Job]) -> None:
+    def _start_sync_threads(self, turns: SyncOrder[Job], turn: Turn[Job]) -> None:
         jobs: list[Job] = []
-        while (job := turn.take()) is not None:
-            if job.prepare():
+        while (job := turn.pop_next_log()) is not None:
+            if job.acquire_sync_handle():
                 jobs.append(job)
         if not jobs:
             turns.under_way.remove(turn)
             if turns.waiting:
-                self._plan()
+                self._schedule_syncs()
             return
         turn.left.extend(jobs)
         if self._threads is None:
-            self._threads = self._system.threads(3 * TURNS * SIDE_BY_SIDE + 1, "sync")
+            self._threads = self._system.create_executor(3 * TURNS * SIDE_BY_SIDE + 1, "sync")
         handles = [job.handle for job in jobs if job.handle is not None]
         catches_up = len(jobs) >= BACKLOG and not any(late.syncs_all for late in turns.under_way)
         may_sync_all = turns is not self._background and (len(turns.under_way) == 1 or catches_up)
         if turns is self._urgent and len(jobs) <= len(self._rolled.waiting):
             may_sync_all = False  # a syncfs would wait for the files of all logs that have rolled
         files = len(jobs) * (ROLLED_FILES if turns is self._rolled else 1)
-        if may_sync_all and self._can_sync_all(jobs, handles[0].directory) and self._syncfs_is_cheaper(files):
+        if may_sync_all and self._can_use_syncfs(jobs, handles[0].directory) and self._syncfs_is_cheaper(files):
             self.journal.written.clear()
             turn.syncs_all = True
-            works = [partial(self._sync_all, turn, handles[0].directory)]
+            works = [partial(self._sync_file_system, turn, handles[0].directory)]
         elif len(jobs) == 1 or turns is self._background:
-            works = [partial(self._sync_each, turn)]
+            works = [partial(self._sync_each_log, turn)]
         else:
-            works = [partial(self._sync_each, turn, handles)]
-            works += [partial(self._sync_each, turn) for _ in range(min(len(jobs), SIDE_BY_SIDE) - 1)]
+            works = [partial(self._sync_each_log, turn, handles)]
+            works += [partial(self._sync_each_log, turn) for _ in range(min(len(jobs), SIDE_BY_SIDE) - 1)]
         futures = self._futures[turn] = [self._threads.submit(work) for work in works]
         soon = self._system.loop.call_soon_threadsafe
         for future in futures:
-            future.add_done_callback(lambda _: soon(self._ended, turns, turn))
+            future.add_done_callback(lambda _: soon(self._on_sync_thread_done, turns, turn))
 
-    def _can_sync_all(self, jobs: list[Job], directory: str) -> bool:
+    def _can_use_syncfs(self, jobs: list[Job], directory: str) -> bool:
         device = jobs[0].log.device
         if len(jobs) == 1 or any(job.log.device != device for job in jobs):
             return False
         if device not in self._syncfs_is_reliable:
-            self._syncfs_is_reliable[device] = self._files.can_sync_all(directory)
+            self._syncfs_is_reliable[device] = self._files.can_sync_file_system(directory)
         return self._syncfs_is_reliable[device]
 
     def _syncfs_is_cheaper(self, logs: int) -> bool:
@@ -239,54 +239,56 @@ class SharedSyncs:
         self._cleaned_at = now
         return True
 
-    def _ended(self, turns: SyncOrder[Job], turn: Turn[Job]) -> None:
+    def _on_sync_thread_done(self, turns: SyncOrder[Job], turn: Turn[Job]) -> None:
         """One of the turn's threads has ended, or several have."""
         futures = self._futures.get(turn, [])
         ended = bool(futures) and all(future.done() for future in futures)
         if ended:
             del self._futures[turn]
             turns.under_way.remove(turn)
-        self._collect()
+        self._collect_results()
         if ended:
             took = sorted([sync for future in futures for sync in future.result()])
             if took:
                 seconds, logs = took[len(took) // 2]
-                self.times.note(seconds, self._system.loop.time(), awaited=turns is self._urgent and logs <= FEW_LOGS)
+                self.times.record_duration(
+                    seconds, self._system.loop.time(), awaited=turns is self._urgent and logs <= FEW_LOGS
+                )
 
-    def _collect(self) -> None:
+    def _collect_results(self) -> None:
         answers: list[Callable[[], object]] = []
         while self._done:
             job = self._done.popleft()
-            answers.append(job.log.note(job))
-        self._begin()
+            answers.append(job.log.record_sync_result(job))
+        self._start_due_syncs()
         for answer in answers:
             answer()
 
     # In a thread
 
-    def _sync_all(self, turn: Turn[Job], directory: str) -> list[_Took]:
+    def _sync_file_system(self, turn: Turn[Job], directory: str) -> list[_Took]:
         began, logs = self._system.loop.time(), len(turn.left)
         try:
-            self._files.sync_all(directory)
+            self._files.sync_file_system(directory)
         except OSError:
             # The error may be that of any file, also of another program. So each file is synced, to get its own result.
-            return self._sync_each(turn)
+            return self._sync_each_log(turn)
         seconds = self._system.loop.time() - began
-        while (job := turn.take()) is not None:
+        while (job := turn.pop_next_log()) is not None:
             job.run(synced=True)
             self._done.append(job)
         return [(seconds, logs)]
 
-    def _sync_each(self, turn: Turn[Job], begun: Sequence[SyncHandle] = ()) -> list[_Took]:
+    def _sync_each_log(self, turn: Turn[Job], begun: Sequence[SyncHandle] = ()) -> list[_Took]:
         took: list[_Took] = []
         for handle in begun:
-            handle.begin()
-        while (job := turn.take()) is not None:
+            handle.start_writeback()
+        while (job := turn.pop_next_log()) is not None:
             began = self._system.loop.time()
             job.run()
             took.append((self._system.loop.time() - began, 1))
             self._done.append(job)
             if turn.left and turn not in self._renewals.under_way:
                 # This log's producers need not wait for the other logs.
-                self._system.loop.call_soon_threadsafe(self._collect)
+                self._system.loop.call_soon_threadsafe(self._collect_results)
         return took

@@ -17,11 +17,11 @@ from logeion.log.disk import loop_guard
 from logeion.log.disk.store import DamageError, Store
 from logeion.log.formats import names
 from logeion.log.log import Log
-from logeion.log.restart.opening import is_young, topic_id_in, was_appending
+from logeion.log.restart.opening import crashed_while_appending, is_young, read_topic_id
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StorageError
 
 from ..component import handles
-from ..lanes.lane import Lane, LaneError, run_as
+from ..lanes.lane import Lane, LaneError, run_as_actor
 from ..messages import AwaitSweep, Configure, Slice, StateChanged
 from ..messages.exit_codes import EXIT_CRASH, EXIT_DAMAGED, EXIT_STORAGE
 from ..runtime.shell import TRANSIENT, Shell
@@ -56,7 +56,7 @@ class Served(Protocol):
     """An open log with its role, leader or follower."""
 
     @property
-    def lost(self) -> bool:
+    def is_log_fenced(self) -> bool:
         """Whether the log is fenced for good."""
 
     @property
@@ -75,20 +75,20 @@ class Served(Protocol):
     def upkeep(self) -> Upkeep:
         """The periodic work on the log."""
 
-    def rest(self) -> bool:
+    def close_files_if_idle(self) -> bool:
         """Close the log's files until its next use, if nothing is under way."""
 
     def configure(self, configs: Mapping[str, str]) -> None:
         """Use this effective configuration of the topic from now on."""
 
-    def slice_changed(self, slice: Slice) -> None:
+    def on_slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
 
     def halt(self) -> None:
         """Stop all work on the log, but leave it open."""
 
     def detach(self) -> None:
-        """See ``Component.detach``."""
+        """See ``Component.break_reference_cycles``."""
 
 
 S = TypeVar("S", bound=Served)
@@ -134,7 +134,7 @@ class LogShell(Shell, Generic[S]):
         self.open_logs: OpenLogs = shared.open_logs
         self.rounds: Rounds = shared.rounds
 
-    async def serve(self, make: Callable[[Log], S]) -> None:
+    async def open_and_serve(self, make: Callable[[Log], S]) -> None:
         """Open the log as soon as its lock is free, and give the log its role. If that fails, the actor ends."""
         try:
             found = await self._open_when_unlocked()
@@ -142,33 +142,35 @@ class LogShell(Shell, Generic[S]):
                 await self._store_epoch(found, self.spec.epoch)
             self.serving = make(found)
             self.serving.log.lock.on_wake = self._on_log_reopened
-            self.open_logs.opened(self.serving)
-            self.rounds.join(self._visit, self.loop)
+            self.open_logs.on_log_opened(self.serving)
+            self.rounds.register(self._run_periodic_upkeep, self.loop)
             if self._configs is not None:
                 self.serving.configure(self._configs.configs)
             if self._slice is not None:
-                self.serving.slice_changed(self._slice)
-            self._tell_log_of_slice()
+                self.serving.on_slice_changed(self._slice)
+            self._apply_slice_to_log()
         except StorageError as error:
-            await self._cannot_start(error)
+            await self._fail_startup(error)
 
     def _on_log_reopened(self) -> None:
         assert self.serving is not None
-        self.open_logs.opened(self.serving)
-        self.serving.upkeep.wake()
+        self.open_logs.on_log_opened(self.serving)
+        self.serving.upkeep.start_timers()
 
-    def _visit(self) -> None:
+    def _run_periodic_upkeep(self) -> None:
         assert self.serving is not None
-        self.serving.upkeep.make_room()
-        if self.serving.log.resting:
-            self.serving.upkeep.visit()
-        elif self.serving.rest():
-            self.open_logs.closed(self.serving)
+        self.serving.upkeep.apply_retention_if_disk_low()
+        if self.serving.log.is_suspended:
+            self.serving.upkeep.run_due_work_while_idle()
+        elif self.serving.close_files_if_idle():
+            self.open_logs.on_log_closed(self.serving)
 
-    async def _await_rename(self) -> None:
+    async def _await_old_directory_rename(self) -> None:
         """A node that has missed a topic's deletion finds the old directory only while its actors start."""
         deadline, files = self.loop.time() + RENAME_S, self.system.files
-        while topic_id_in(files, self.spec.directory) not in (None, self.spec.topic_id) and self.loop.time() < deadline:
+        while (
+            read_topic_id(files, self.spec.directory) not in (None, self.spec.topic_id) and self.loop.time() < deadline
+        ):
             if self.node_lane is not None:
                 with contextlib.suppress(LaneError):
                     await self.node_lane.request(AwaitSweep(), timeout_s=deadline - self.loop.time())
@@ -176,14 +178,14 @@ class LogShell(Shell, Generic[S]):
             await asyncio.sleep(LOCK_AGAIN_S)
 
     async def _open_when_unlocked(self) -> Log:
-        await self._await_rename()
+        await self._await_old_directory_rename()
         deadline = self.loop.time() + LOCK_S
         thread: Executor | None = None
         while True:
             try:
                 if self._opens_quickly():
-                    return loop_guard.exempt(self.open_log)
-                thread = thread or self.system.threads(1, "recovery")
+                    return loop_guard.call_with_sync_allowed(self.open_log)
+                thread = thread or self.system.create_executor(1, "recovery")
                 return await self.loop.run_in_executor(thread, self._open_for_role)
             except StorageError as error:
                 if not isinstance(error.__cause__, BlockingIOError) or self.loop.time() >= deadline:
@@ -194,7 +196,7 @@ class LogShell(Shell, Generic[S]):
         files, directory = self.system.files, self.spec.directory
         if self.spec.slice.tier_id or is_large(directory):
             return False
-        return is_young(files, directory) or was_appending(files, directory)
+        return is_young(files, directory) or crashed_while_appending(files, directory)
 
     def _open_for_role(self) -> Log:
         """A log that was closed cleanly makes syncs of its own anyway, so its thread also stores a leader's epoch."""
@@ -205,16 +207,16 @@ class LogShell(Shell, Generic[S]):
 
     async def _store_epoch(self, found: Log, epoch: int) -> None:
         """Share the sync that a new leader epoch may need. Raises ``StorageError``."""
-        handle = found.state.draft_epoch(epoch)
+        handle = found.state.draft_epoch_checkpoint(epoch)
         if handle is None:
             return
         ended = asyncio.Event()
-        sync = self._epoch_sync = EpochSync(found, handle, self.syncs, partial(run_as, self.loop, ended.set))
+        sync = self._epoch_sync = EpochSync(found, handle, self.syncs, partial(run_as_actor, self.loop, ended.set))
         await ended.wait()
         self._epoch_sync = None
         if sync.error is not None:
             raise sync.error
-        found.state.adopt_epoch(epoch)
+        found.state.commit_epoch_checkpoint(epoch)
 
     def open_log(self) -> Log:
         """The log, recovered. Raises what ``Log.open`` raises."""
@@ -244,15 +246,15 @@ class LogShell(Shell, Generic[S]):
     def _refuse_missing_log(self, slice: Slice, config: LogConfig) -> None:
         """A log that is gone must not begin as a new one (docs/internals/replication.md, D8)."""
         files, key = self.system.files, (slice.topic_id, slice.partition)
-        if not held.is_gone(Store(files, self.spec.directory), key):
+        if not held.is_log_lost(Store(files, self.spec.directory), key):
             return
         if config.flush == "ack" or (self.spec.node in (*slice.isr, *slice.elr) and not slice.recovering):
             raise DamageError(f"{self.spec.directory}: {held.GONE}", self.spec.directory)
         # A power failure may destroy a log that was never synced. The Controller no longer counts on this one.
-        held.forget(Store(files, self.spec.data_dir), [key])
+        held.remove_held_files(Store(files, self.spec.data_dir), [key])
 
     @handles(Configure)
-    def _configure(self, lane: Lane, request: int, message: Configure) -> None:
+    def _on_configure(self, lane: Lane, request: int, message: Configure) -> None:
         known = self.spec.configs if self._configs is None else self._configs.configs
         self._configs = message
         # A new Node sends the configuration to all actors at once. An unchanged one must not wake their logs.
@@ -260,13 +262,13 @@ class LogShell(Shell, Generic[S]):
             self.serving.configure(message.configs)
 
     @handles(Slice)
-    def _slice_changed(self, lane: Lane, request: int, message: Slice) -> None:
+    def _on_slice(self, lane: Lane, request: int, message: Slice) -> None:
         self._slice = message
         if self.serving is not None:
-            self.serving.slice_changed(message)
-        self._tell_log_of_slice()
+            self.serving.on_slice_changed(message)
+        self._apply_slice_to_log()
 
-    def _tell_log_of_slice(self) -> None:
+    def _apply_slice_to_log(self) -> None:
         slice = self._slice or self.spec.slice
         if self.serving is not None:
             opened = self.serving.log
@@ -274,7 +276,7 @@ class LogShell(Shell, Generic[S]):
             opened.replica_is_behind = len(slice.isr) < len(slice.replicas)
             if len(slice.replicas) > 1:
                 opened.durability.replica = (slice.topic_id, slice.partition)
-                opened.durability.note_held(opened.durable_end)
+                opened.durability.ensure_held_file(opened.durable_end)
 
     async def stop(self) -> None:
         """Mark the log as cleanly closed, if it could be opened."""
@@ -287,7 +289,7 @@ class LogShell(Shell, Generic[S]):
                 if self.serving.log.links.spent:
                     # A clean stop leaves no journal behind.
                     await self._sync_in_thread(self.serving.log)
-                    self.serving.log.links.give_up()
+                    self.serving.log.links.leave_and_clean_up()
                 return  # Node syncs all such logs at once, and the next start reads them quickly without a mark
             if self.serving.log.config.flush != "ack":
                 await self._sync_in_thread(self.serving.log)
@@ -302,25 +304,25 @@ class LogShell(Shell, Generic[S]):
             serving.halt()
             return True
 
-        if serving.log.needs_mark:
-            serving.upkeep.jobs.add("close", serving.log.mark_clean, marked.set_result, wanted=halt)
+        if serving.log.needs_clean_shutdown_mark:
+            serving.upkeep.jobs.add("close", serving.log.mark_clean_shutdown, marked.set_result, wanted=halt)
             (await marked)()
         serving.halt()
         serving.log.close(clean=False)
 
     async def _sync_in_thread(self, log: Log) -> None:
         """Sync, in a thread, what may be gigabytes: the other actors of the worker go on. Raises ``StorageError``."""
-        handle = log.sync_handle(everything=True) if log.failed is None else None
+        handle = log.prepare_sync(everything=True) if log.fatal_error is None else None
         if handle is None:
             return
         try:
-            await self.loop.run_in_executor(self.system.threads(1, "last-sync"), handle.run)
+            await self.loop.run_in_executor(self.system.create_executor(1, "last-sync"), handle.run)
         except StorageError as error:
-            log.note_sync_failed(error)
+            log.on_sync_failed(error)
             raise
-        log.note_synced(handle)
+        log.on_synced(handle)
 
-    def abandon(self, done: Callable[[], None]) -> None:
+    def drain_after_crash(self, done: Callable[[], None]) -> None:
         """Wait for the disk job and the sync that are under way: their descriptors are in use until then."""
         self._unregister_log()
         if self._epoch_sync is not None:
@@ -330,26 +332,26 @@ class LogShell(Shell, Generic[S]):
         else:
             self.serving.upkeep.jobs.drain(partial(self.serving.syncer.drain, done))
 
-    def detach(self) -> None:
+    def break_reference_cycles(self) -> None:
         """Also detach the leader or follower, which is compiled and so is no ``Component``."""
         if self.serving is not None:
             self.serving.detach()
-        super().detach()
+        super().break_reference_cycles()
 
     def _unregister_log(self) -> None:
-        self.rounds.leave(self._visit)
+        self.rounds.unregister(self._run_periodic_upkeep)
         if self.serving is not None:
             self.serving.log.lock.on_wake = None
-            self.open_logs.closed(self.serving)
+            self.open_logs.on_log_closed(self.serving)
 
-    async def _cannot_start(self, error: StorageError) -> NoReturn:
+    async def _fail_startup(self, error: StorageError) -> NoReturn:
         log.error("%s cannot start: %s", self.spec.actor, error)
         deadline = self.loop.time() + MEET_NODE_S
         while self.node_lane is None and self.loop.time() < deadline:
             await asyncio.sleep(LOCK_AGAIN_S)
-        self.fatal(error)
+        self.exit_with_error(error)
 
-    def fatal(self, error: StorageError) -> NoReturn:
+    def exit_with_error(self, error: StorageError) -> NoReturn:
         """Tell Node the cause, and end the actor. The exit code tells whether the log is lost or a restart may help.
 
         Batches whose sync has not finished are not acknowledged.
@@ -357,11 +359,11 @@ class LogShell(Shell, Generic[S]):
         log.error("%s ends: %s", self.spec.actor, error)
         if self.serving is not None:
             # A repair must know how far this replica has seen records committed.
-            self.serving.commits.save()
+            self.serving.commits.save_high_watermark()
         cause = error.__cause__
         transient = isinstance(cause, OSError) and cause.errno in TRANSIENT
-        lost = not transient if self.serving is None else self.serving.lost or not transient
+        lost = not transient if self.serving is None else self.serving.is_log_fenced or not transient
         damaged = isinstance(error, DamageError)
         code = CorruptMessageError.code if damaged else KafkaStorageError.code if lost else 0
-        self.tell_node(StateChanged(state="failed", cause=str(error), epoch=self._state.epoch, code=code))
+        self.send_to_node(StateChanged(state="failed", cause=str(error), epoch=self._state.epoch, code=code))
         self.system.exit(EXIT_DAMAGED if damaged else EXIT_STORAGE if lost else EXIT_CRASH)

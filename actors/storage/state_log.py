@@ -2,10 +2,10 @@
 
 Such an actor takes four steps:
 
-1. Fence. After ``fence`` the partition refuses the appends of the earlier incarnations.
+1. Fence. After ``fence_other_writers`` the partition refuses the appends of the earlier incarnations.
 2. Replay. The actor reads all that they have written, once that is committed. Only then does the actor listen.
 3. Append. The machine decides a request, and ``writer.write`` appends the records.
-4. Answer at commit. ``writer.when_committed`` holds an answer back until the records before it are committed.
+4. Answer at commit. ``writer.call_when_committed`` holds an answer back until the records before it are committed.
 
 A partition that lacks in-sync replicas or disk space refuses a batch, and writes nothing. The writer holds that batch
 and sends it again, before any later one. Meanwhile ``writer.refusal`` is the answer to requests that would write.
@@ -83,17 +83,17 @@ STEP_RECORDS = 100
 
 
 class StateLogShell(CompanionShell):
-    """A subclass calls ``fence``, ``replay`` and ``listen`` in its ``start``, in this order."""
+    """A subclass calls ``fence_other_writers``, ``replay`` and ``listen`` in its ``start``, in this order."""
 
     writer: StateWriter
     _partition: Lane
 
-    async def fence(self, name: str) -> int:
+    async def fence_other_writers(self, name: str) -> int:
         """Become the only writer of this name, and make ``writer``. Returns the end of the log at that moment."""
         self._partition = await self.dial_partition()
         session = OpenWriter(epoch=self.spec.epoch, writer=name, incarnation=self.spec.incarnation)
-        opened = await self.ask(self._partition, session, WriterOpened)
-        self.writer = StateWriter(self.system, self._partition, session, self.suspicion, self._append_failed)
+        opened = await self.request_or_exit(self._partition, session, WriterOpened)
+        self.writer = StateWriter(self.system, self._partition, session, self.suspicion, self._on_append_failed)
         return opened.end
 
     async def replay(self, end: int, on_record: Callable[[bytes, bytes | None], None]) -> None:
@@ -105,17 +105,19 @@ class StateLogShell(CompanionShell):
             self._partition, epoch=spec.epoch, view=view, line=line, on_record=on_record, suspicion=self.suspicion
         )
         try:
-            await tail.reach(end, START_S)
+            await tail.read_until_offset(end, START_S)
         except (LaneError, RequestTimedOutError) as error:
-            self.lost(f"the log cannot be read: {error}", error)
+            self.on_leader_lost(f"the log cannot be read: {error}", error)
         tail.close()
 
-    def _append_failed(self, reply: AnyMessage | LaneError) -> None:
+    def _on_append_failed(self, reply: AnyMessage | LaneError) -> None:
         name, seconds = f"{self.spec.topic}-{self.spec.partition}", APPEND_MS // 1000
-        self.lost(f"an append to {name} failed (its timeout is {seconds} s), so the log is read again: {reply}", reply)
+        self.on_leader_lost(
+            f"an append to {name} failed (its timeout is {seconds} s), so the log is read again: {reply}", reply
+        )
 
 
-def append_of(session: OpenWriter) -> Append:
+def build_append_request(session: OpenWriter) -> Append:
     """The request for each append of this session. The partition refuses it once a later session is open."""
     return Append(
         epoch=session.epoch, acks=-1, timeout_ms=APPEND_MS, writer=session.writer, incarnation=session.incarnation
@@ -133,17 +135,17 @@ class _Batch:
         self.size = 0
 
     def build(self, timestamp: int) -> Steps[bytes]:
-        part = self._part(0, timestamp)
+        part = self._encode_records_from(0, timestamp)
         if len(self.records) <= STEP_RECORDS:
             return part
         body = bytearray(part[HEADER_SIZE:])
         for first in range(STEP_RECORDS, len(self.records), STEP_RECORDS):
             yield None
-            part = self._part(first, timestamp)
+            part = self._encode_records_from(first, timestamp)
             body += part[HEADER_SIZE:]
         return pack_batch(dataclasses.replace(read_header(part), count=len(self.records)), body)
 
-    def _part(self, first: int, timestamp: int) -> bytes:
+    def _encode_records_from(self, first: int, timestamp: int) -> bytes:
         records = self.records[first : first + STEP_RECORDS]
         for offset, record in enumerate(records, first):
             record.offset, record.timestamp = offset, timestamp
@@ -186,7 +188,7 @@ class StateWriter(Component):
         self._partition = partition
         self._suspicion = suspicion
         self._on_failed = on_failed
-        self._append = replace(append_of(session), attempt=1)
+        self._append = replace(build_append_request(session), attempt=1)
         # Whether the partition refuses the rest of this attempt. The next begins when all appends are answered.
         self._attempt_refused = False
         self._probe = Watch(epoch=session.epoch, offset=-1)
@@ -194,11 +196,11 @@ class StateWriter(Component):
         self._flushing = False
         # A refusal may overtake the answers for earlier batches, and waits here.
         self._finished: set[int] = set()
-        # The calls of ``when_committed``, each with the batch that it waits for, in order.
+        # The calls of ``call_when_committed``, each with the batch that it waits for, in order.
         self._waiting: deque[tuple[int, Callable[[], object], Callable[[Refused], object] | None]] = deque()
 
     @property
-    def has_room(self) -> bool:
+    def can_send_now(self) -> bool:
         """Whether a new batch could be sent at once."""
         return self.made - self.done < APPENDS
 
@@ -219,7 +221,7 @@ class StateWriter(Component):
         """
         if not records:
             return
-        size = sum(map(_size, records))
+        size = sum(map(_record_size, records))
         batch = self._unsent[-1] if self._unsent else None
         if batch is None or transaction or batch.transaction or batch.size + size > BATCH_BYTES:
             self.made += 1
@@ -233,7 +235,9 @@ class StateWriter(Component):
             self._flushing = True
             self._system.loop.call_soon(self._flush)
 
-    def when_committed(self, call: Callable[[], object], if_held: Callable[[Refused], object] | None = None) -> None:
+    def call_when_committed(
+        self, call: Callable[[], object], if_held: Callable[[Refused], object] | None = None
+    ) -> None:
         """Make this call once all that was written so far is committed. That may be now.
 
         If the call would wait for a held batch, ``if_held(refusal)`` is called in its place.
@@ -268,27 +272,27 @@ class StateWriter(Component):
                 if self._held and min(self._held) < batch.number:
                     self._on_failed(LaneError("a batch was written behind one that was refused"))
                     return
-                self._finish(batch.number)
+                self._finish_batch(batch.number)
             elif batch.on_refused and isinstance(reply, RefusedError) and reply.code in NOT_WRITTEN:
                 batch.on_refused()
-                self._finish(batch.number)
-            elif isinstance(reply, RefusedError) and reply.code in RETRIABLE and self._can_hold():
-                self._hold(batch, reply.reason)
+                self._finish_batch(batch.number)
+            elif isinstance(reply, RefusedError) and reply.code in RETRIABLE and self._can_hold_for_retry():
+                self._hold_for_retry(batch, reply.reason)
             else:
                 self._on_failed(reply)
                 return
             if self._held and not self._under_way:
-                self.after(self._backoff.next(), self._retry)
+                self.call_later(self._backoff.next_delay_s(), self._retry_held_batch)
 
         timeout_s = APPEND_MS / 1000 + 1.0
         self._suspicion.call(
             self._partition, append, (data,), on_reply=on_reply, timeout_s=timeout_s, probe=self._probe
         )
 
-    def _can_hold(self) -> bool:
+    def _can_hold_for_retry(self) -> bool:
         return sum(batch.size for batch in self._unsent) <= BEHIND_HELD_BYTES
 
-    def _hold(self, batch: _Batch, reason: str) -> None:
+    def _hold_for_retry(self, batch: _Batch, reason: str) -> None:
         if not self._held:
             log.warning("the coordinator of %r refuses changes until it can write: %s", self._append.writer, reason)
         self._held[batch.number] = batch
@@ -301,12 +305,12 @@ class StateWriter(Component):
             else:
                 self._waiting.append((number, call, if_held))
 
-    def _retry(self) -> None:
+    def _retry_held_batch(self) -> None:
         """Held batches are sent one at a time, so that none can pass another."""
         self._under_way += 1
         self.line.add(self._send(self._held[min(self._held)]))
 
-    def _finish(self, number: int) -> None:
+    def _finish_batch(self, number: int) -> None:
         if self._held:
             self._held.pop(number, None)
             self._backoff.failures = 0
@@ -322,7 +326,7 @@ class StateWriter(Component):
         self._flush()
 
 
-def _size(record: Record) -> int:
+def _record_size(record: Record) -> int:
     size = len(record.key or b"") + len(record.value or b"")
     for _, value in record.headers:
         size += len(value or b"")

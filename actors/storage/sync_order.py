@@ -27,7 +27,7 @@ class Turn(Generic[T]):
         # Whether one call syncs the whole file system for this turn.
         self.syncs_all: bool = False
 
-    def take(self) -> T | None:
+    def pop_next_log(self) -> T | None:
         """The next log to sync, which no other thread gets; None if there is none left."""
         try:
             return self.left.popleft()
@@ -54,14 +54,14 @@ class SyncOrder(Generic[T]):
 
     @property
     def deadline(self) -> float | None:
-        """When ``next`` has something to take although a turn is under way; None if another event comes first."""
+        """When ``start_next_turn`` has something to take although a turn is under way; None if another event comes first."""
         if not self.under_way or len(self.under_way) == self._threads:
             return None
         if not self.waiting and not any(turn.left for turn in self.under_way):
             return None
         return self.under_way[-1].begun + self._late_s
 
-    def next(self, now: float) -> Turn[T] | None:
+    def start_next_turn(self, now: float) -> Turn[T] | None:
         """The turn that begins now, if one can."""
         together: list[T] = []
         if self.under_way:
@@ -69,12 +69,12 @@ class SyncOrder(Generic[T]):
             if deadline is None or now < deadline:
                 return None
             for late in self.under_way:
-                while (waiter := late.take()) is not None:
+                while (waiter := late.pop_next_log()) is not None:
                     together.append(waiter)
         if len(self.waiting) > self._most:
-            self.waiting = self._alternating(self.waiting)
+            self.waiting = self._interleave_by_topic(self.waiting)
         taken = self.waiting[: self._most]
-        together = self._alternating(together + taken) if together else taken
+        together = self._interleave_by_topic(together + taken) if together else taken
         if not together:
             return None
         del self.waiting[: self._most]
@@ -82,7 +82,7 @@ class SyncOrder(Generic[T]):
         self.under_way.append(turn)
         return turn
 
-    def _alternating(self, logs: list[T]) -> list[T]:
+    def _interleave_by_topic(self, logs: list[T]) -> list[T]:
         """The first log of each topic, then the second of each, and so on."""
         places: defaultdict[str, count[int]] = defaultdict(count)
         return sorted(logs, key=lambda log: next(places[self._topic_of(log)]))

@@ -33,16 +33,16 @@ class SyncPace:
         self._time = system.loop.time
         self._slow_until = float("-inf")
 
-    def is_quick(self) -> bool:
+    def is_disk_fast(self) -> bool:
         """Whether the last syncs in the loop were short."""
         return self._system.waits_for_disk and self._time() >= self._slow_until
 
-    def timed(self, sync: Callable[[], T]) -> T:
+    def run_timed_sync(self, sync: Callable[[], T]) -> T:
         """Hold up the loop for this sync, and take note of a slow disk."""
         began = self._time()
-        result = loop_guard.exempt(sync)
+        result = loop_guard.call_with_sync_allowed(sync)
         took = self._time() - began
-        self.times.note(took, began, awaited=True)
+        self.times.record_duration(took, began, awaited=True)
         if took > LOOP_S:
             self._slow_until = began + BACKOFF_FACTOR * took
         return result

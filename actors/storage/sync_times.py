@@ -23,14 +23,14 @@ class SyncTimes:
         self.total_s: float = 0.0
         self._recent: deque[tuple[float, float]] = deque(maxlen=RECENT)
 
-    def note(self, seconds: float, now: float, *, awaited: bool) -> None:
+    def record_duration(self, seconds: float, now: float, *, awaited: bool) -> None:
         """A sync has ended. One that no producer has ``awaited`` may have written gigabytes."""
         self.counts[bisect_left(BOUNDS_S, seconds)] += 1
         self.total_s += seconds
         if awaited:
             self._recent.append((now, seconds))
 
-    def usual_s(self, now: float) -> float:
+    def typical_wait_s(self, now: float) -> float:
         """How long producers have lately waited for a sync; 0 if that is not known."""
         times = sorted([seconds for at, seconds in self._recent if now - at <= RECENT_S])
         return times[len(times) // 2] if len(times) >= FEWEST else 0.0

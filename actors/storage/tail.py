@@ -13,8 +13,8 @@ from logeion.log.reading.view import LogView
 from logeion.log.steps import Steps
 from logeion.wire.batch import BatchHeader, iter_headers
 from logeion.wire.errors import RequestTimedOutError, UnknownServerError
-from logeion.wire.records import batch_records
-from logeion.wire.spans import parts
+from logeion.wire.records import decode_batch_records
+from logeion.wire.spans import split_batch_by_page
 
 from ..lanes.lane import Lane, LaneTimeout
 from ..lanes.suspicion import Suspicion
@@ -59,7 +59,7 @@ class Tail:
         self._view = view
         self._line = line
         self._on_record = on_record
-        self._on_batch = on_batch or self._each_record
+        self._on_batch = on_batch or self._deliver_records
         self._skip_batches = skip_batches
         self._suspicion = suspicion
         # One reader at a time. A reader that had to wait finds most of its records read already.
@@ -68,11 +68,11 @@ class Tail:
     async def catch_up(self) -> Advanced:
         """Read all that the leader knows to be committed at this moment."""
         async with self._reading:
-            state = await self._ask(-1, STATE_S)
-            await self._read(state)
+            state = await self._request_leader_state(-1, STATE_S)
+            await self._read_to_high_watermark(state)
             return state
 
-    async def complete(self, timeout_s: float) -> None:
+    async def read_all_committed(self, timeout_s: float) -> None:
         """Read everything that any client knows to be committed by this moment. Raises ``RequestTimedOutError``.
 
         A new leader's high watermark may be lower than what the old leader has acknowledged. But that never reaches
@@ -81,9 +81,9 @@ class Tail:
         """
         state = await self.catch_up()
         if state.high_watermark < state.epoch_start:
-            await self.reach(state.epoch_start, timeout_s)
+            await self.read_until_offset(state.epoch_start, timeout_s)
 
-    async def reach(self, end: int, timeout_s: float) -> None:
+    async def read_until_offset(self, end: int, timeout_s: float) -> None:
         """Read up to ``end`` once that is committed; raises ``RequestTimedOutError``.
 
         Only the wait for the leader counts against ``timeout_s``. Reading a long log may take much longer.
@@ -91,32 +91,32 @@ class Tail:
         left = timeout_s
         async with self._reading:
             if self.read_to < end:
-                await self._read(await self._ask(-1, STATE_S))
+                await self._read_to_high_watermark(await self._request_leader_state(-1, STATE_S))
             while self.read_to < end:
                 asked = self._lane.loop.time()
                 try:
                     # The leader answers only once the offset is committed, so a missing answer does not mean that the
                     # leader is gone.
-                    state = await self._ask(end - 1, left) if left > 0 else None
+                    state = await self._request_leader_state(end - 1, left) if left > 0 else None
                 except LaneTimeout:
                     state = None
                 if state is None:
                     raise RequestTimedOutError(f"offset {end} of the partition is not committed in time")
                 left -= self._lane.loop.time() - asked
-                await self._read(state)
+                await self._read_to_high_watermark(state)
 
     async def follow(self) -> None:
         """Keep reading new records, for as long as the lane is open."""
         while True:
             try:
-                state = await self._ask(self.read_to, WATCH_S)
+                state = await self._request_leader_state(self.read_to, WATCH_S)
             except LaneTimeout:
                 continue
             async with self._reading:
-                await self._read(state)
+                await self._read_to_high_watermark(state)
             await asyncio.sleep(FOLLOW_S)
 
-    async def _ask(self, offset: int, timeout_s: float) -> Advanced:
+    async def _request_leader_state(self, offset: int, timeout_s: float) -> Advanced:
         message = Watch(epoch=self._epoch, offset=offset)
         reply: Message
         if offset < 0:
@@ -127,7 +127,7 @@ class Tail:
             raise UnknownServerError(f"{type(reply).__name__} came where the partition's state was due")
         return reply
 
-    async def _read(self, state: Advanced) -> None:
+    async def _read_to_high_watermark(self, state: Advanced) -> None:
         self.read_to = max(self.read_to, state.log_start)
         while self.read_to < state.high_watermark:
             found = self._view.slice(
@@ -145,24 +145,24 @@ class Tail:
                 data = found.read()
             finally:
                 found.release()
-            await self._line.run(self._take(memoryview(data)))
+            await self._line.run(self._process_batches(memoryview(data)))
             # The first read of a long log must not keep pings waiting.
             await asyncio.sleep(0)
 
-    def _take(self, data: memoryview) -> Steps[None]:
+    def _process_batches(self, data: memoryview) -> Steps[None]:
         at = 0
         while found := next(iter_headers(data, self._skip_batches(data, at)), None):
             at, header = found
             if header.last_offset >= self.read_to:
-                for part in parts(data[at : at + header.size], header):
+                for part in split_batch_by_page(data[at : at + header.size], header):
                     self._on_batch(*part)
                     yield None
             self.read_to = max(self.read_to, header.next_offset)
             at += header.size
 
-    def _each_record(self, batch: memoryview, header: BatchHeader) -> None:
+    def _deliver_records(self, batch: memoryview, header: BatchHeader) -> None:
         if self._on_record is not None and not header.is_control:
-            for record in batch_records(batch, header, max_bytes=BATCH_BYTES_MAX):
+            for record in decode_batch_records(batch, header, max_bytes=BATCH_BYTES_MAX):
                 if record.offset >= self.read_to and record.key is not None:
                     self._on_record(record.key, record.value)
 

@@ -38,7 +38,7 @@ SEGMENTS_MAX = 64
 
 
 class Tiers:
-    """The link for one leader epoch, tier id and history of a log. ``changed`` is called when ``report`` is due."""
+    """The link for one leader epoch, tier id and history of a log. ``changed`` is called when ``report_local_tier`` is due."""
 
     def __init__(
         self, of: Log, system: System, run_dir: Path, slice: Slice, *, leads: bool, changed: Callable[[], object]
@@ -69,40 +69,44 @@ class Tiers:
         kept, self._kept, self.remote = self._kept, None, None
         if kept is not None:
             kept.close()
-        self._log.tier.permit(-1)
+        self._log.tier.allow_local_delete_below(-1)
 
     @property
-    def due_start(self) -> int:
+    def target_start_offset(self) -> int:
         """Where the log should start, by the manifest or by total retention."""
         if self.remote is None or not self._leads:
             return -1
         return min(self.remote.log_start, self._log.high_watermark)
 
-    def report(self) -> None:
+    def report_local_tier(self) -> None:
         """Tell Tiering of the log, if there is news for it. A log at rest stays at rest. Raises ``StorageError``."""
         lane, told = self._lane, self._last_report
         if lane is None or lane.congested:
             return
-        local = self._with_pending(self._local()) if self._leads else self._with_wanted(self._local())
+        local = (
+            self._with_upload_backlog(self._describe_local_tier())
+            if self._leads
+            else self._with_wanted_end(self._describe_local_tier())
+        )
         if told is None or (local != told and (self._leads or max(local.wanted_end, told.wanted_end) >= 0)):
             self._last_report = local
             lane.tell(local)
 
-    def find_state(self, offset: int, on_reply: OnReply) -> None:
+    def request_remote_state(self, offset: int, on_reply: OnReply) -> None:
         """Ask for the state at the remote end, which must reach this offset."""
         if self._lane is None or self._last_report is None:
             self._system.loop.call_soon(on_reply, NotReached("this node's tiering process is not reached"))
         else:
             request = FindRemoteState(epoch=self.slice.leader_epoch, offset=offset)
-            self._lane.call(request, on_reply=partial(self._found, on_reply), timeout_s=FIND_S)
+            self._lane.call(request, on_reply=partial(self._on_remote_state_response, on_reply), timeout_s=FIND_S)
 
-    def _found(self, on_reply: OnReply, found: AnyMessage | LaneError) -> None:
+    def _on_remote_state_response(self, on_reply: OnReply, found: AnyMessage | LaneError) -> None:
         if isinstance(found, RemoteStateFound) and found.position:
             found = replace(found, snapshot=bytes(self._snapshot) + found.snapshot, position=0)
             self._snapshot.clear()
         on_reply(found)
 
-    def announce(self, remote_end: int) -> None:
+    def on_remote_end_announced(self, remote_end: int) -> None:
         """A follower's leader says that the store has the records up to this offset."""
         if remote_end != self._announced_end:
             self._announced_end = remote_end
@@ -119,12 +123,12 @@ class Tiers:
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if lane is self._lane and isinstance(message, RemoteTier):
             self.remote = message
-            self._log.tier.permit(message.remote_end)
+            self._log.tier.allow_local_delete_below(message.remote_end)
             self._changed()
         elif isinstance(message, SnapshotPart):
             self._snapshot[message.position :] = message.data
 
-    def _local(self) -> LocalTier:
+    def _describe_local_tier(self) -> LocalTier:
         of, slice = self._log, self.slice
         return LocalTier(
             topic_id=slice.topic_id,
@@ -142,17 +146,17 @@ class Tiers:
             announced_end=self._announced_end,
         )
 
-    def _with_wanted(self, local: LocalTier) -> LocalTier:
+    def _with_wanted_end(self, local: LocalTier) -> LocalTier:
         of = self._log
-        due = of.retention.local_due(of.config, self._system.true_ms())
+        due = of.retention.target_local_start(of.config, self._system.unskewed_now_ms())
         return replace(local, wanted_end=due) if due > max(of.tier.permitted, of.local_start) else local
 
-    def _with_pending(self, local: LocalTier) -> LocalTier:
+    def _with_upload_backlog(self, local: LocalTier) -> LocalTier:
         of = self._log
         first = min(max(-1 if self.remote is None else self.remote.remote_end, local.local_start), local.end)
         bases = list(of.segments.islice(max(of.segments.bisect_right(first) - 1, 0)))
         closed = [ClosedSegment(base, end, of.segments[base].size) for base, end in pairwise(bases)]
-        pending = sum(segment.size for segment in closed) + of.active.size
+        pending = sum(segment.size for segment in closed) + of.active_segment.size
         if first > bases[0]:
             # Replicas roll at different offsets, so an earlier leader has uploaded a part of this segment.
             base, position = of.position_of(first)
@@ -163,5 +167,5 @@ class Tiers:
             pending_from=first,
             pending_bytes=pending,
             lag_segments=len(closed),
-            lag_bytes=max(pending - of.active.size, 0),
+            lag_bytes=max(pending - of.active_segment.size, 0),
         )

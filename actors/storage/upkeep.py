@@ -22,7 +22,7 @@ from ..runtime.loop.pacer import Line
 from ..runtime.system import System
 from .compaction import Compaction
 from .disk_jobs import DiskJobs
-from .retention_notes import describe_deletion, describe_stall
+from .retention_notes import describe_deletion, format_stall_warning
 from .room import Room
 from .syncer import LogSyncer
 from .tiers import Tiers
@@ -39,8 +39,8 @@ SHORT_CHECK_S = 1.0
 TIERS_CHECK_S, ROLLED_S, FAILED_S = 1.0, 0.05, 10.0
 
 
-def _for_compaction(room: Room) -> int:
-    return room.measure().for_compaction
+def _free_bytes_for_compaction(room: Room) -> int:
+    return room.measure_free_space().free_bytes_for_compaction
 
 
 class Upkeep:
@@ -70,15 +70,15 @@ class Upkeep:
             system.pacer,
             self.jobs,
             name=name,
-            now_ms=system.true_ms,
-            sync=syncer.background,
+            now_ms=system.unskewed_now_ms,
+            sync=syncer.sync_in_background,
             fatal=fatal,
-            room=partial(_for_compaction, self.room),
-            map_bytes=system.config.memory().compaction(worker_count(system.config)),
+            room=partial(_free_bytes_for_compaction, self.room),
+            map_bytes=system.config.memory_budget().compaction_map_bytes(worker_count(system.config)),
         )
         self._log = of
         self._loop = loop
-        self._now_ms = system.true_ms
+        self._now_ms = system.unskewed_now_ms
         self._name = name
         self._syncer = syncer
         self._moved = moved
@@ -103,12 +103,12 @@ class Upkeep:
         self._checked_base = -1
         # Set while large producer snapshots are written.
         self._snapshotting: Line | None = None
-        of.producer_state.write_in_steps()
-        self.wake()
+        of.producer_state.enable_chunked_snapshots()
+        self.start_timers()
         self._write_snapshots()
 
-    def rest(self) -> bool:
-        """Close the log's files and stop its timers. Returns False if the log is in use; see ``Log.rest``."""
+    def close_files_if_idle(self) -> bool:
+        """Close the log's files and stop its timers. Returns False if the log is in use; see ``Log.close_files_if_idle``."""
         if self.jobs.busy:
             return False
         self._write_snapshots()
@@ -116,21 +116,21 @@ class Upkeep:
             self.compaction.busy
             or self._retaining is not None
             or self._snapshotting is not None
-            or not self._log.rest()
+            or not self._log.close_files_if_idle()
         ):
-            if self._log.links.spent or (self._log.unsynced and self._log.failed is None):
-                self._syncer.background()
+            if self._log.links.spent or (self._log.unsynced_segments and self._log.fatal_error is None):
+                self._syncer.sync_in_background()
             return False
         self._stop_timers()
         return True
 
-    def wake(self) -> None:
+    def start_timers(self) -> None:
         """Start the timers: the log has opened its files."""
         self._alarm.set(self._retain_at)
-        self.compaction.arm()
+        self.compaction.schedule_next()
         self._check_tiers_soon()
 
-    def visit(self) -> None:
+    def run_due_work_while_idle(self) -> None:
         """Do what is due for a log at rest. The log wakes only if there is work."""
         if self._retain_at <= self._loop.time():
             self._on_retention_timer()
@@ -145,16 +145,19 @@ class Upkeep:
             self.unlink_tiers()
         self._changes_tier = slice.tier_id != self._log.tier_id
         if self._changes_tier:
-            work, then = partial(self._log.set_tier, slice.tier_id), partial(self._tier_set, slice, run_dir, leads)
-            self.jobs.add("tier", work, then, wanted=self._wants_tier)
+            work, then = (
+                partial(self._log.set_tier_id, slice.tier_id),
+                partial(self._on_tier_id_saved, slice, run_dir, leads),
+            )
+            self.jobs.add("tier", work, then, wanted=self._is_tier_change_pending)
         elif slice.tier_id and self.tiers is None:
-            self.tiers = Tiers(self._log, self._system, run_dir, slice, leads=leads, changed=self._tiers_changed)
+            self.tiers = Tiers(self._log, self._system, run_dir, slice, leads=leads, changed=self._on_tiers_changed)
             self._check_tiers_soon()
 
-    def _wants_tier(self) -> bool:
+    def _is_tier_change_pending(self) -> bool:
         return self._changes_tier
 
-    def _tier_set(self, slice: Slice, run_dir: Path, leads: bool, result: Callable[[], None]) -> None:
+    def _on_tier_id_saved(self, slice: Slice, run_dir: Path, leads: bool, result: Callable[[], None]) -> None:
         try:
             result()
         except StorageError as error:
@@ -169,74 +172,77 @@ class Upkeep:
         if tiers is not None:
             tiers.close()
 
-    def configured(self) -> None:
+    def on_config_changed(self) -> None:
         """Apply the topic's new configuration."""
-        self.compaction.arm()
+        self.compaction.schedule_next()
         self._request_retention()
 
-    def make_room(self) -> None:
+    def apply_retention_if_disk_low(self) -> None:
         """Apply retention ahead of its time, if the disk is short of room."""
-        if self._loop.time() >= self._early_retention_at + SHORT_CHECK_S and self.room.measure().is_short:
+        if (
+            self._loop.time() >= self._early_retention_at + SHORT_CHECK_S
+            and self.room.measure_free_space().is_low_on_space
+        ):
             self._early_retention_at = self._loop.time()
             self._request_retention()
 
-    def trim(self, offset: int, then: Callable[[Callable[[], int]], object], wanted: Callable[[], bool]) -> None:
+    def queue_trim(self, offset: int, then: Callable[[Callable[[], int]], object], wanted: Callable[[], bool]) -> None:
         """``Log.delete_before`` as a disk job. It replaces a trim that waits."""
-        self.jobs.add("trim", partial(self._trim, offset), partial(self._trimmed, then), wanted=wanted)
+        self.jobs.add("trim", partial(self._delete_before, offset), partial(self._on_trim_done, then), wanted=wanted)
 
-    def _trim(self, offset: int) -> int:
+    def _delete_before(self, offset: int) -> int:
         start = self._log.delete_before(offset)
-        self.check_stall()
+        self.check_retention_stall()
         if self.stall:
             # The active segment would keep the deleted record's timestamp, and stall the records that follow.
-            self._log.retention.drop_emptied(1)
-        self._log.retention.drop_emptied()
-        self._free_if_short()
+            self._log.retention.drop_active_if_emptied(1)
+        self._log.retention.drop_active_if_emptied()
+        self._delete_files_if_disk_low()
         return start
 
-    def _trimmed(self, then: Callable[[Callable[[], int]], object], result: Callable[[], int]) -> None:
+    def _on_trim_done(self, then: Callable[[Callable[[], int]], object], result: Callable[[], int]) -> None:
         then(result)
         self._continue_retention()
 
-    def _free_if_short(self) -> None:
+    def _delete_files_if_disk_low(self) -> None:
         """On a disk that is short of room, the files of deleted records go at once."""
-        if self.room.measure().is_short:
+        if self.room.measure_free_space().is_low_on_space:
             try:
-                self._log.retention.free_now()
+                self._log.retention.free_space_now()
             except StorageError as error:
                 log.warning("removal of deleted records of %s: %s", self._name, error)
 
-    def check_stall(self) -> None:
+    def check_retention_stall(self) -> None:
         """Update ``stall``. A log at rest stays at rest."""
-        config, remote_ms = self._log.config, -1 if self.remote is None else self.remote.youngest_ms
+        config, remote_ms = self._log.config, -1 if self.remote_tier is None else self.remote_tier.youngest_ms
         # Retention itself reports a segment that cannot be read.
         with contextlib.suppress(StorageError):
-            self.stall = describe_stall(
-                self._name, config, self._log.retention.awaited_timestamp(config, remote_ms), self._now_ms()
+            self.stall = format_stall_warning(
+                self._name, config, self._log.retention.newest_timestamp_to_expire(config, remote_ms), self._now_ms()
             )
         if self.stall and self._loop.time() >= self._stall_logged_at + STALL_LOG_S:
             self._stall_logged_at = self._loop.time()
             log.warning("%s", self.stall)
 
     def _continue_retention(self) -> None:
-        self.check_stall()
+        self.check_retention_stall()
         self._write_snapshots()
         if self._log.retention.unfinished:
             self._alarm.set(self._loop.time())
 
-    def written(self) -> None:
+    def on_log_appended(self) -> None:
         """Note that the log has grown. With flush=interval this plans the next sync; with flush=os, closed segments are
         synced, so that the next start is quick."""
         if self._log.producer_state.snapshots.pending:
             self._write_snapshots()
         flush = self._log.config.flush
-        if self._flush_timer is None and (flush == "interval" or (flush == "os" and self._log.unsynced)):
+        if self._flush_timer is None and (flush == "interval" or (flush == "os" and self._log.unsynced_segments)):
             self._flush_if_due()
-        if self.tiers is not None and self._log.active.base != self._checked_base:
+        if self.tiers is not None and self._log.active_segment.base != self._checked_base:
             self._tiers_alarm.set(self._loop.time() + ROLLED_S)
 
     @property
-    def remote(self) -> RemoteTier | None:
+    def remote_tier(self) -> RemoteTier | None:
         """What the store has of this log, if Tiering has told that."""
         return None if self.tiers is None else self.tiers.remote
 
@@ -255,7 +261,7 @@ class Upkeep:
         self._stop_timers()
         if self._snapshotting is not None:
             self._snapshotting.close()
-        self._log.producer_state.write_at_once()
+        self._log.producer_state.disable_chunked_snapshots()
 
     def _write_snapshots(self) -> None:
         if self._log.snapshots.pending and self._snapshotting is None:
@@ -266,12 +272,12 @@ class Upkeep:
         of = self._log
         while of.snapshots.pending:
             try:
-                of.snapshots.write_piece(of.segments)
+                of.snapshots.write_next_chunk(of.segments)
             except StorageError as error:
                 log.warning("producer snapshot of %s: %s", self._name, error)
             yield None
         self._snapshotting = None
-        if of.retention.first_is_deleted():
+        if of.retention.first_segment_is_obsolete():
             self._alarm.set(self._loop.time())
 
     def _stop_timers(self) -> None:
@@ -287,7 +293,7 @@ class Upkeep:
 
     def _on_retention_timer(self) -> None:
         self._retain_at = self._loop.time() + RETENTION_CHECK_S
-        if not self._log.resting:
+        if not self._log.is_suspended:
             self._alarm.set(self._retain_at)
         self._request_retention()
 
@@ -295,31 +301,31 @@ class Upkeep:
         """A new setting comes for all partitions of a topic at once, so they take turns."""
         if self._retaining is None:
             self._retaining = Line(self._pacer, self._loop)
-            self._retaining.call(self._queue_retention_if_due)
+            self._retaining.add_call(self._queue_retention_if_due)
 
     def _queue_retention_if_due(self) -> None:
         self._retaining = None
         of, now_ms = self._log, self._now_ms()
         of.producers.expire(now_ms - of.config.producer_id_expiration_ms)
-        self.check_stall()
+        self.check_retention_stall()
         try:
-            frees = of.retention.can_free and self.room.measure().is_short
-            due = frees or self._due_start() > of.start_offset or of.retention.is_due(of.config, now_ms)
+            frees = of.retention.can_free_space and self.room.measure_free_space().is_low_on_space
+            due = frees or self._target_start_offset() > of.start_offset or of.retention.is_due(of.config, now_ms)
         except StorageError:
             due = True  # the job meets the error again, and still frees what it can
         if due:
-            self.jobs.add("retention", self._apply_retention, self._retention_done, urgent=False)
+            self.jobs.add("retention", self._apply_retention, self._on_retention_done, urgent=False)
 
-    def _due_start(self) -> int:
-        return -1 if self.tiers is None else self.tiers.due_start
+    def _target_start_offset(self) -> int:
+        return -1 if self.tiers is None else self.tiers.target_start_offset
 
     def _apply_retention(self) -> None:
-        self._log.retention.forget_unfinished()
+        self._log.retention.clear_unfinished_flag()
         of, now_ms = self._log, self._now_ms()
         start, size, cause = of.start_offset, of.size, ""
         try:
-            if self._due_start() > start:
-                of.delete_before(self._due_start())
+            if self._target_start_offset() > start:
+                of.delete_before(self._target_start_offset())
             else:
                 cause = "size" if of.retention.exceeds_size(of.config, now_ms) else "time"
             of.apply_retention(now_ms)
@@ -327,29 +333,29 @@ class Upkeep:
             if of.start_offset > start:
                 offsets = range(start, of.start_offset)
                 log.info("%s", describe_deletion(self._name, of.config, offsets, size - of.size, cause))
-            self._free_if_short()
+            self._delete_files_if_disk_low()
 
-    def _retention_done(self, result: Callable[[], None]) -> None:
+    def _on_retention_done(self, result: Callable[[], None]) -> None:
         try:
             result()
         except StorageError as error:
-            self._retention_failed(error)
+            self._on_retention_failed(error)
         else:
             self._continue_retention()
         self._moved(self._log.start_offset)
-        if self.tiers is not None and self._log.failed is None:
-            if self._log.unsynced:
-                self._syncer.background()  # a quiet log has rolled, and rests only after a sync
-            self._report(self.tiers)
+        if self.tiers is not None and self._log.fatal_error is None:
+            if self._log.unsynced_segments:
+                self._syncer.sync_in_background()  # a quiet log has rolled, and rests only after a sync
+            self._report_local_tier(self.tiers)
 
-    def _retention_failed(self, error: StorageError) -> None:
+    def _on_retention_failed(self, error: StorageError) -> None:
         log.warning("retention of %s: %s", self._name, error)
         self._failed_at = self._loop.time()
-        if self.tiers is not None and (self._log.failed is not None or isinstance(error, DamageError)):
+        if self.tiers is not None and (self._log.fatal_error is not None or isinstance(error, DamageError)):
             self._fatal(error)
 
-    def _tiers_changed(self) -> None:
-        self.check_stall()
+    def _on_tiers_changed(self) -> None:
+        self.check_retention_stall()
         self._check_tiers_soon()
         self._moved(self._log.start_offset)
 
@@ -361,28 +367,28 @@ class Upkeep:
         tiers, of = self.tiers, self._log
         if tiers is None:
             return
-        self._checked_base = of.active.base
-        if not of.resting:
+        self._checked_base = of.active_segment.base
+        if not of.is_suspended:
             self._tiers_alarm.set(self._loop.time() + TIERS_CHECK_S)
-        self._report(tiers)
+        self._report_local_tier(tiers)
         if self._loop.time() < self._failed_at + FAILED_S:
             return
         try:
-            if tiers.due_start > of.start_offset or of.retention.is_due(of.config, self._now_ms()):
+            if tiers.target_start_offset > of.start_offset or of.retention.is_due(of.config, self._now_ms()):
                 self._request_retention()
         except StorageError as error:
-            self._retention_failed(error)
+            self._on_retention_failed(error)
 
-    def _report(self, tiers: Tiers) -> None:
+    def _report_local_tier(self, tiers: Tiers) -> None:
         try:
-            tiers.report()
+            tiers.report_local_tier()
         except StorageError as error:
-            self._retention_failed(error)
+            self._on_retention_failed(error)
 
     def _flush_if_due(self) -> None:
         self._flush_timer = None
         config = self._log.config
-        if self._log.sync_due(self._now_ms()):
-            self._syncer.background()
+        if self._log.is_sync_due(self._now_ms()):
+            self._syncer.sync_in_background()
         if config.flush == "interval" and self._log.synced_end < self._log.end_offset:
             self._flush_timer = self._loop.call_later(config.flush_ms / 1000, self._flush_if_due)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from .. import messages as m
 from ..component import handles
-from ..lanes.lane import Lane, refuse
+from ..lanes.lane import Lane, refuse_unknown_message
 from ..runtime.cluster.cluster_view import ClusterView
 from ..runtime.shell import Shell
 from .context import Context
@@ -29,54 +29,58 @@ class TieringShell(Shell):
         """Begin once the metadata is current: an old image may have a shorter retention."""
         spec = self.spec
         cluster = ClusterView(spec.node, self.config, Path(spec.data_dir), self.loop, self.system)
-        self.context: Context = Context(cluster, self.system.object_store(), self.tell_node)
+        self.context: Context = Context(cluster, self.system.open_object_store(), self.send_to_node)
         self.partitions: Partitions = Partitions(self.context)
-        self.reads: Reads = Reads(self.system, spec.run_dir, self.partitions.claimed)
+        self.reads: Reads = Reads(self.system, spec.run_dir, self.partitions.find_leader_claim)
         self._removals = Removals(self.context)
         self._will_follow = True
-        self._metadata = cluster.follow(spec.run_dir, self._on_applied)
+        self._metadata = cluster.follow_metadata(spec.run_dir, self._on_metadata_applied)
         while not await cluster.confirmation.catch_up():
             log.warning("waiting for the leader of the metadata quorum, which knows the settings of the tiered topics")
-        self._follow()
+        self._apply_metadata()
         self.listen(m.TIERING)
 
     async def stop(self) -> None:
         """Give the cache's space back."""
         await self.reads.close()
 
-    def _on_applied(self, message: m.Committed) -> None:
+    def _on_metadata_applied(self, message: m.Committed) -> None:
         if message.records and not self._will_follow:
             self._will_follow = True
-            self.after(FOLLOW_S, self._follow)
+            self.call_later(FOLLOW_S, self._apply_metadata)
 
-    def _follow(self) -> None:
+    def _apply_metadata(self) -> None:
         self._will_follow = False
-        self.partitions.follow()
-        self._removals.follow()
+        self.partitions.on_metadata_changed()
+        self._removals.on_metadata_changed()
 
     def on_lane_closed(self, lane: Lane, reason: str) -> None:
-        self.partitions.drop(lane)
+        self.partitions.remove_replica(lane)
 
     @handles(m.LocalTier)
-    def on_report(self, lane: Lane, request: int, message: m.LocalTier) -> None:
+    def on_local_tier_report(self, lane: Lane, request: int, message: m.LocalTier) -> None:
         if not lane.closed:
-            self.partitions.report(lane, message)
+            self.partitions.on_replica_report(lane, message)
 
     @handles(m.FindRemoteState)
-    def find_state(self, lane: Lane, request: int, message: m.FindRemoteState) -> None:
-        if (follower := self.partitions.follower(lane)) is None:
-            refuse(lane, request, message)
+    def on_find_remote_state(self, lane: Lane, request: int, message: m.FindRemoteState) -> None:
+        if (follower := self.partitions.find_follower(lane)) is None:
+            refuse_unknown_message(lane, request, message)
         else:
-            follower.find_state(request, message)
+            follower.on_find_remote_state(request, message)
 
     @handles(m.ReadRemote, m.SearchRemote)
-    def read(self, lane: Lane, request: int, message: m.ReadRemote | m.SearchRemote) -> None:
-        self.reads.take(lane, request, message)
+    def on_read_remote(self, lane: Lane, request: int, message: m.ReadRemote | m.SearchRemote) -> None:
+        self.reads.handle_request(lane, request, message)
 
     @handles(m.DescribeTiering)
-    def describe(self, lane: Lane, request: int, message: m.DescribeTiering) -> m.TieringDescribed:
+    def describe_tiering(self, lane: Lane, request: int, message: m.DescribeTiering) -> m.TieringDescribed:
         return m.TieringDescribed(
-            partitions=self.partitions.statuses(),
-            problems=[*self._removals.problems(), *self.partitions.problems(), *self.reads.problems()][:PROBLEMS_MAX],
+            partitions=self.partitions.leader_statuses(),
+            problems=[
+                *self._removals.current_errors(),
+                *self.partitions.follower_errors(),
+                *self.reads.recent_read_failures(),
+            ][:PROBLEMS_MAX],
             errors=self.context.errors + self.reads.errors,
         )

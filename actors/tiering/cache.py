@@ -12,7 +12,7 @@ from collections import OrderedDict
 from pathlib import Path
 
 from logeion.log.disk.files import Data
-from logeion.log.disk.store import failed
+from logeion.log.disk.store import wrap_os_error
 from logeion.log.formats.txn_index import Ended
 from logeion.tiering.chunks import Chunk, Index
 from logeion.tiering.remote_log import RemoteLog
@@ -63,8 +63,8 @@ class Cache(Component):
         self._ahead: dict[str, int] = {}
         self._passed: dict[str, None] = {}
         self._places, self._writing = asyncio.Semaphore(DOWNLOADS_MAX), asyncio.Lock()
-        self._thread = system.threads(1, "cache")
-        self._alarm = Alarm(system.loop, self._trim)
+        self._thread = system.create_executor(1, "cache")
+        self._alarm = Alarm(system.loop, self._evict_unused)
         self._thread.submit(self._clear)
 
     async def close(self) -> None:
@@ -78,7 +78,7 @@ class Cache(Component):
         with contextlib.suppress(OSError):
             self._system.files.remove_tree(self.directory)
 
-    def is_ahead(self, remote: RemoteLog, chunk: Chunk) -> bool:
+    def is_unused_prefetch(self, remote: RemoteLog, chunk: Chunk) -> bool:
         """Whether this chunk was read ahead, and no reader has asked for it yet."""
         return remote.prefix + chunk.ref.name in self._ahead
 
@@ -93,12 +93,12 @@ class Cache(Component):
                 self._files.move_to_end(key)
                 return file.chunk
             self._remove(key)
-        result = await asyncio.shield(self._downloads.get(key) or self._begin(key, remote, index, chunk))
+        result = await asyncio.shield(self._downloads.get(key) or self._start_download(key, remote, index, chunk))
         if not isinstance(result, ChunkCached):
             raise result
         return result
 
-    def passed(self, remote: RemoteLog, offset: int) -> None:
+    def on_reader_reached_offset(self, remote: RemoteLog, offset: int) -> None:
         """A reader has come to this offset. If a chunk ends there, it is among the first to go."""
         if (key := self._by_end.get((remote.prefix, offset))) is not None:
             self._passed[key] = None
@@ -111,14 +111,16 @@ class Cache(Component):
         if key in self._files or key in self._downloads:
             return True
         full = sum(self._ahead.values()) + chunk.ref.size > self._limit * AHEAD_SHARE
-        if full or len(self._downloads) >= DOWNLOADS_MAX - 1 or self._room.glance().is_short:
+        if full or len(self._downloads) >= DOWNLOADS_MAX - 1 or self._room.measure_unless_plenty().is_low_on_space:
             return False
         self._ahead[key] = chunk.ref.size
-        self._begin(key, remote, index, chunk)
+        self._start_download(key, remote, index, chunk)
         return True
 
-    def _begin(self, key: str, remote: RemoteLog, index: Index, chunk: Chunk) -> asyncio.Task[ChunkCached | Failure]:
-        aborted = index.aborted_in(chunk.start, chunk.end)
+    def _start_download(
+        self, key: str, remote: RemoteLog, index: Index, chunk: Chunk
+    ) -> asyncio.Task[ChunkCached | Failure]:
+        aborted = index.aborted_in_range(chunk.start, chunk.end)
         task = self._downloads[key] = self.spawn(self._download(key, remote, chunk, aborted))
         return task
 
@@ -127,13 +129,15 @@ class Cache(Component):
         try:
             async with self._places:
                 batches = await remote.read(chunk.ref)
-                cached, pieces = chunk_file.lay_out(self._system.new_id(), batches, chunk.start, chunk.end, aborted)
+                cached, pieces = chunk_file.encode_chunk(
+                    self._system.new_id(), batches, chunk.start, chunk.end, aborted
+                )
                 size = sum(map(len, pieces))
                 async with self._writing:
-                    self._make_room(size)
-                    if self._room.for_followers < size:
-                        raise StorageError(self._room.refusal(), self.directory)
-                    await loop.run_in_executor(self._thread, self._write, cached.name, pieces)
+                    self._evict_to_fit(size)
+                    if self._room.free_bytes_for_followers < size:
+                        raise StorageError(self._room.format_disk_full_error(), self.directory)
+                    await loop.run_in_executor(self._thread, self._write_chunk_file, cached.name, pieces)
                     self._files[key] = _File(remote.prefix, cached, size, loop.time())
                     self._by_end[remote.prefix, chunk.end] = key
                     self.size += size
@@ -145,7 +149,7 @@ class Cache(Component):
         self._alarm.set(loop.time() + TRIM_S)
         return cached
 
-    def _write(self, name: str, pieces: list[Data]) -> None:
+    def _write_chunk_file(self, name: str, pieces: list[Data]) -> None:
         files, path = self._system.files, f"{self.directory}/{name}"
         try:
             files.mkdir(self.directory)
@@ -157,24 +161,24 @@ class Cache(Component):
         except OSError as error:
             with contextlib.suppress(OSError):
                 files.unlink(path)
-            raise failed(error, "write", path) from error
+            raise wrap_os_error(error, "write", path) from error
 
-    def _make_room(self, size: int) -> None:
+    def _evict_to_fit(self, size: int) -> None:
         """The cache gives way to producers, except for a few chunks whose readers may not have come yet."""
         while True:
-            room = self._room.measure()
-            free = room.for_producers if len(self._files) > DOWNLOADS_MAX else room.for_followers
+            room = self._room.measure_free_space()
+            free = room.free_bytes_for_producers if len(self._files) > DOWNLOADS_MAX else room.free_bytes_for_followers
             if not self._files or size <= min(free, self._limit - self.size):
                 return
             self._remove(next(iter(self._passed or self._files)))
 
-    def _trim(self) -> None:
+    def _evict_unused(self) -> None:
         now = self.loop.time()
         while self._files and self._files[oldest := next(iter(self._files))].used_at + UNUSED_S <= now:
             self._remove(oldest)
         for key in [key for key in self._ahead if key in self._files and self._files[key].used_at + AHEAD_S <= now]:
             del self._ahead[key]
-        self._make_room(0)
+        self._evict_to_fit(0)
         if self._files:
             self._alarm.set(now + TRIM_S)
 

@@ -16,7 +16,7 @@ from logeion.tiering.stores import ConflictError, MissingObjectError, StoreError
 from ..messages import LocalTier
 from . import histories, machine
 from .context import Context
-from .uploads import ATTEMPTS, Uploader, repeated
+from .uploads import ATTEMPTS, Uploader, retry_write
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -41,14 +41,14 @@ class Claim:
         self._context = context
         self._version = version
 
-    async def take(self, source: TieredPartition, local: LocalTier) -> None:
+    async def acquire(self, source: TieredPartition, local: LocalTier) -> None:
         """Write a manifest that fits the log. Raises ``StoreError`` and ``StorageError``."""
         context, found = self._context, self.stored
-        await context.proof.require()
-        fitted = await histories.fitted(context, self.uploader, found, local)
+        await context.proof.require_conditional_writes()
+        fitted = await histories.reconcile_manifest(context, self.uploader, found, local)
         # The next claim would write its objects again. A throttled store would then never take the manifest.
         has_objects = (fitted.spans, fitted.set_aside) != (self.manifest.spans, self.manifest.set_aside)
-        await self.write(replace(fitted, source=source), local, ATTEMPTS if has_objects else 1)
+        await self.write_manifest(replace(fitted, source=source), local, ATTEMPTS if has_objects else 1)
         for aside in self.manifest.set_aside[len(found.set_aside) :]:
             log.error(
                 "the leader's log differs from the store: remote offsets %d to %d are set aside partition=%s-%d "
@@ -56,28 +56,28 @@ class Claim:
                 *(aside.start, aside.end - 1, source.topic, source.partition, source.prefix + aside.ref.name),
             )
 
-    async def check(self) -> None:
+    async def verify_still_held(self) -> None:
         """Raise ``StoreError`` unless the store still has this manifest."""
         self.held = False
-        found, _ = await self.remote.manifest()
+        found, _ = await self.remote.read_manifest()
         if found != self.manifest:
             raise ConflictError(f"{self.remote.prefix}{names.MANIFEST} has changed")
         self.held = True
 
-    async def write(self, manifest: Manifest, local: LocalTier, attempts: int = 1) -> None:
+    async def write_manifest(self, manifest: Manifest, local: LocalTier, attempts: int = 1) -> None:
         """Replace the manifest. Raises ``StoreError``."""
         manifest = replace(
             manifest,
             generation=self._context.generation,
             epoch=local.epoch,
             revision=self.manifest.revision + 1,
-            written_ms=self._context.system.true_ms(),
-            epochs=machine.epochs_for(manifest, local),
+            written_ms=self._context.system.unskewed_now_ms(),
+            epochs=machine.merge_leader_epochs(manifest, local),
         )
         self.held = False
         key = self.remote.prefix + names.MANIFEST
-        self._version = await repeated(
-            partial(self.remote.store.put_if, key, objects.encode(manifest), self._version), attempts
+        self._version = await retry_write(
+            partial(self.remote.store.put_if_version, key, objects.encode(manifest), self._version), attempts
         )
         self.stored, self.manifest, self.held = manifest, manifest, True
         self.cut_from = sys.maxsize
@@ -86,7 +86,7 @@ class Claim:
 async def read_claim(context: Context, uploader: Uploader, source: TieredPartition, local: LocalTier) -> Claim:
     """A claim that is not yet held. This writes nothing. Raises ``StoreError`` and ``StorageError``."""
     try:
-        found, version = await uploader.remote.manifest()
+        found, version = await uploader.remote.read_manifest()
     except MissingObjectError:
         found, version = None, None
     if found is not None and machine.is_fenced(found, uploader.writer):
@@ -97,10 +97,10 @@ async def read_claim(context: Context, uploader: Uploader, source: TieredPartiti
         )
     if found is None or found.removed:
         # A node that is cut off must not bring back what a removal has deleted.
-        if not await context.cluster.confirmation.catch_up() or context.source(local) is None:
+        if not await context.cluster.confirmation.catch_up() or context.source_partition(local) is None:
             raise StoreError("the metadata quorum does not confirm that the topic is tiered")
         found = Manifest(source=source, generation=context.generation, epoch=local.epoch)
-    kept, cut = await histories.divided(context, uploader.remote, found, local)
+    kept, cut = await histories.split_at_divergence(context, uploader.remote, found, local)
     claim = Claim(context, uploader, found, replace(kept, generation=context.generation, epoch=local.epoch), version)
     if cut:
         claim.cut_from = cut[0].start

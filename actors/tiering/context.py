@@ -50,9 +50,9 @@ class Context:
         self.proof: Proof = Proof(cluster, store)
         self.errors: int = 0
         self._decoded = Decoded()
-        self._threads = self.system.threads(THREADS, "upload")
+        self._threads = self.system.create_executor(THREADS, "upload")
 
-    def source(self, local: LocalTier) -> TieredPartition | None:
+    def source_partition(self, local: LocalTier) -> TieredPartition | None:
         """A replica's partition; None unless the metadata has its tier id."""
         image = self.cluster.image
         topic = image.topic_by_id(local.topic_id)
@@ -68,16 +68,16 @@ class Context:
             settings=dict(image.configs_of("topic", topic.name)),
         )
 
-    def remote(self, prefix: str) -> RemoteLog:
+    def remote_log(self, prefix: str) -> RemoteLog:
         """The objects of a partition."""
         return RemoteLog(self.store, prefix, self._decoded)
 
-    async def in_thread(self, call: Callable[[], T]) -> T:
+    async def run_in_thread(self, call: Callable[[], T]) -> T:
         """The result of a call that reads the disk."""
         return await self.loop.run_in_executor(self._threads, call)
 
     @contextmanager
-    def attempt(self, retry: Retry, doing: str) -> Iterator[None]:
+    def record_failures(self, retry: Retry, doing: str) -> Iterator[None]:
         """Note a failure of the store or the disk in ``retry``. Only the first of a series is logged."""
         began = self.loop.time()
         try:
@@ -86,6 +86,6 @@ class Context:
             if not retry.error:
                 log.warning("cannot %s, and will try again: %s", doing, error)
             self.errors += 1
-            retry.delay(self.loop.time(), f"cannot {doing}: {error}")
+            retry.back_off(self.loop.time(), f"cannot {doing}: {error}")
             if isinstance(error, DamageError):
                 retry.at += min(DAMAGE_FACTOR * (self.loop.time() - began), DAMAGE_MAX_S)

@@ -26,7 +26,7 @@ class Flow:
         self._waiting: deque[asyncio.Event] = deque()
 
     @asynccontextmanager
-    async def turn(self, size: int) -> AsyncIterator[None]:
+    async def acquire_transfer_slot(self, size: int) -> AsyncIterator[None]:
         """Wait until ``size`` bytes may be sent."""
         while self._running >= self._allowed:
             self._waiting.append(freed := asyncio.Event())

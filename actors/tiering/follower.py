@@ -38,53 +38,53 @@ class Follower(Role):
     def error(self) -> str:
         return self._finds.error or self._polls.error
 
-    def report(self, local: m.LocalTier) -> None:
+    def on_replica_report(self, local: m.LocalTier) -> None:
         if local.end != self.local.end:
             self._finds.reset()
         if local.announced_end > self.local.announced_end and not self._polls.error:
             self._polls.reset()
-        super().report(local)
+        super().on_replica_report(local)
 
-    async def work(self, source: TieredPartition) -> float:
+    async def run_due_work(self, source: TieredPartition) -> float:
         context, permitted = self.context, self.told.remote_end if self.told else -1
         wanted, announced = self.local.wanted_end, self.local.announced_end
         if wanted <= permitted or 0 <= announced <= max(permitted, self.local.local_start):
             self._polls.reset()
             return math.inf
         if context.loop.time() >= self._polls.at:
-            with context.attempt(self._polls, f"read the manifest of {source.topic}-{source.partition}"):
-                await context.proof.require()
+            with context.record_failures(self._polls, f"read the manifest of {source.topic}-{source.partition}"):
+                await context.proof.require_conditional_writes()
                 try:
-                    await self._compare(await self._manifest(source))
+                    await self._compare_with_local_log(await self._read_manifest(source))
                 except (MissingObjectError, DamagedObjectError):
                     self._seen = None
                     raise
                 if self._agreed > permitted:
                     self._polls.reset()
-                self._polls.delay(context.loop.time(), longest_s=machine.POLL_MAX_S)
+                self._polls.back_off(context.loop.time(), longest_s=machine.POLL_MAX_S)
             if (seen := self._seen) is not None:
                 # Later segments may be due only in days, and the store may lose them before.
-                self.tell(seen, seen.log_start, min(self._agreed, wanted))
+                self.notify_replica(seen, seen.log_start, min(self._agreed, wanted))
         return self._polls.at
 
-    async def _compare(self, manifest: Manifest) -> None:
+    async def _compare_with_local_log(self, manifest: Manifest) -> None:
         self._seen = None
         async with self.context.requests:
-            spans = await fingerprints.agreed_spans(self.context, manifest, self.local)
+            spans = await fingerprints.spans_matching_log(self.context, manifest, self.local)
         if spans is None:
             raise StoreError("it has other records than this log, and the leader has not yet set them aside")
         self._seen, self._agreed = manifest, spans[-1].end if spans else self.local.local_start
 
-    def find_state(self, request: int, message: m.FindRemoteState) -> None:
+    def on_find_remote_state(self, request: int, message: m.FindRemoteState) -> None:
         """Answer this request instead of an earlier one, which the follower has given up."""
         if self._finding is not None:
             self._finding.cancel()
-        self._finding = self.spawn(self._answer(request, message))
+        self._finding = self.spawn(self._reply_with_remote_state(request, message))
 
-    async def _answer(self, request: int, message: m.FindRemoteState) -> None:
-        if (source := self.context.source(self.local)) is not None:
-            with self.context.attempt(self._finds, f"start the follower of {source.topic}-{source.partition}"):
-                self._send_state(request, await self._state(source, message))
+    async def _reply_with_remote_state(self, request: int, message: m.FindRemoteState) -> None:
+        if (source := self.context.source_partition(self.local)) is not None:
+            with self.context.record_failures(self._finds, f"start the follower of {source.topic}-{source.partition}"):
+                self._send_state(request, await self._read_remote_state(source, message))
                 self._finds.reset()
                 return
         reason = self._finds.error or "the metadata does not have the log's tier id"
@@ -98,27 +98,27 @@ class Follower(Role):
             self.lane.tell(m.SnapshotPart(position=position, data=snapshot[position : position + PART_BYTES]))
         self.lane.reply(request, replace(state, snapshot=snapshot[last:], position=last))
 
-    async def _state(self, source: TieredPartition, message: m.FindRemoteState) -> m.RemoteStateFound:
-        manifest = await self._manifest(source)
-        if manifest.writer != (self.context.generation, message.epoch):
+    async def _read_remote_state(self, source: TieredPartition, message: m.FindRemoteState) -> m.RemoteStateFound:
+        manifest = await self._read_manifest(source)
+        if manifest.writer_rank != (self.context.generation, message.epoch):
             raise StoreError(f"the manifest is that of leader epoch {manifest.epoch}, not of {message.epoch}")
-        remote, end = self.context.remote(source.prefix), manifest.remote_end
+        remote, end = self.context.remote_log(source.prefix), manifest.remote_end
         async with self.context.requests:
-            last = await remote.find(manifest.spans, end - 1)
+            last = await remote.find_segment(manifest.spans, end - 1)
             if last is None or end < message.offset:
                 raise StoreError(f"the manifest has no segment that reaches offset {message.offset}")
-            index = await remote.index(last)
+            index = await remote.read_index(last)
         return m.RemoteStateFound(
             log_start=manifest.log_start,
             remote_end=end,
             epochs=manifest.epochs,
             snapshot=index.snapshot,
-            youngest_ms=manifest.youngest_ms,
+            youngest_ms=manifest.retention_timestamp_ms,
         )
 
-    async def _manifest(self, source: TieredPartition) -> Manifest:
+    async def _read_manifest(self, source: TieredPartition) -> Manifest:
         async with self.context.requests:
-            manifest, _ = await self.context.remote(source.prefix).manifest()
+            manifest, _ = await self.context.remote_log(source.prefix).read_manifest()
         if manifest.removed:
             raise StoreError("the topic's objects are being removed")
         if manifest.generation > self.context.generation:

@@ -37,7 +37,7 @@ UPLOAD = "upload a segment"
 
 
 @lru_cache(maxsize=256)
-def _parsed(settings: tuple[tuple[str, str], ...]) -> LogConfig:
+def _parse_log_config(settings: tuple[tuple[str, str], ...]) -> LogConfig:
     return LogConfig.from_topic(dict(settings))
 
 
@@ -66,10 +66,10 @@ class Leader(Role):
         # While the store takes no manifest: a log start and since when it holds, and the last one that has made room.
         self._start_since, self._freed = (0, now), 0
 
-    def report(self, local: LocalTier) -> None:
+    def on_replica_report(self, local: LocalTier) -> None:
         if not self.local.lag_segments:
             self._waits_since = self.loop.time()
-        super().report(local)
+        super().on_replica_report(local)
 
     def status(self) -> TierStatus:
         local, manifest = self.local, self.claim.manifest if self.claim else None
@@ -89,29 +89,35 @@ class Leader(Role):
             set_aside=[manifest.source.prefix + aside.ref.name for aside in manifest.set_aside] if manifest else [],
         )
 
-    async def work(self, source: TieredPartition) -> float:
+    async def run_due_work(self, source: TieredPartition) -> float:
         began = self.loop.time()
-        await self._try("claim the manifest", source, partial(self._take_claim, source))
+        await self._run_job_with_backoff("claim the manifest", source, partial(self._acquire_claim, source))
         if (claim := self.claim) is not None:
-            await self._try("apply the retention", source, partial(self._retain, claim))
+            await self._run_job_with_backoff("apply the retention", source, partial(self._apply_total_retention, claim))
             for doing, job in (
-                ("update the manifest", partial(self._update, claim, source)),
-                (UPLOAD, partial(self._upload, claim)),
-                ("delete old objects", partial(self._delete, claim)),
+                ("update the manifest", partial(self._update_manifest, claim, source)),
+                (UPLOAD, partial(self._upload_next_segment, claim)),
+                ("delete old objects", partial(self._sweep_unreferenced_objects, claim)),
             ):
                 if claim.held:
-                    await self._try(doing, source, job)
+                    await self._run_job_with_backoff(doing, source, job)
             if not self._lost:
-                await self._try("check the set-aside segments", source, partial(self._release, claim))
-                await self._try("make room in the store", source, partial(self._make_room, claim))
+                await self._run_job_with_backoff(
+                    "check the set-aside segments", source, partial(self._release_set_aside_segments, claim)
+                )
+                await self._run_job_with_backoff(
+                    "make room in the store", source, partial(self._free_store_space, claim)
+                )
         times = (self._expires_at, self._sweep_at, *(retry.at for retry in self._retries.values()))
         return min(at for at in (*times, began + machine.IDLE_S) if at > began)
 
-    async def _try(self, doing: str, source: TieredPartition, job: Callable[[], Awaitable[None]]) -> None:
+    async def _run_job_with_backoff(
+        self, doing: str, source: TieredPartition, job: Callable[[], Awaitable[None]]
+    ) -> None:
         retry, now = self._retries[doing], self.loop.time()
         if now < retry.at:
             return
-        with self.context.attempt(retry, f"{doing} of {source.topic}-{source.partition}"):
+        with self.context.record_failures(retry, f"{doing} of {source.topic}-{source.partition}"):
             await job()
             retry.reset()
         if retry.error:
@@ -120,45 +126,45 @@ class Leader(Role):
             manifest = self.claim.manifest
             doubtful = self._lost or not self.context.proof.passed
             remote_end = min(manifest.remote_end, self.local.local_start) if doubtful else manifest.remote_end
-            self.tell(manifest, max(manifest.log_start, self._retained), remote_end)
+            self.notify_replica(manifest, max(manifest.log_start, self._retained), remote_end)
 
-    def _config(self, claim: Claim) -> LogConfig:
+    def _current_log_config(self, claim: Claim) -> LogConfig:
         """The topic's present settings. Once its tier id has ended, they ask for nothing."""
         image = self.context.cluster.image
         if image.tier_id(self.local.topic_id) != self.local.tier_id:
             return LogConfig(delete=False, remote_log_copy_disable=True)
-        return _parsed(tuple(image.topic_configs(claim.manifest.source.topic).items()))
+        return _parse_log_config(tuple(image.topic_configs(claim.manifest.source.topic).items()))
 
-    async def _take_claim(self, source: TieredPartition) -> None:
+    async def _acquire_claim(self, source: TieredPartition) -> None:
         claim, local = self.claim, self.local
         if claim is None or not claim.held or max(claim.manifest.remote_end, local.log_start) < local.local_start:
             uploader = self._uploader = self._uploader or Uploader(
-                self.context, self.context.remote(source.prefix), local
+                self.context, self.context.remote_log(source.prefix), local
             )
             async with self.context.requests:
                 try:
                     claim = await read_claim(self.context, uploader, source, self.local)
                     if claim.manifest.remote_end >= self.local.local_start:
-                        self._use(claim)
+                        self._set_claim(claim)
                         self._lost = False
                     elif self.claim is None and claim.stored.spans:
-                        self._use(claim)
-                    await claim.take(source, self.local)
+                        self._set_claim(claim)
+                    await claim.acquire(source, self.local)
                 except (MissingObjectError, DamagedObjectError):
                     self._lost = True
                     raise
-            self._use(claim)
+            self._set_claim(claim)
             self._lost = False
 
-    def _use(self, claim: Claim) -> None:
+    def _set_claim(self, claim: Claim) -> None:
         """Serve reads and retention from this manifest."""
         self.claim = claim
 
-    async def _retain(self, claim: Claim) -> None:
+    async def _apply_total_retention(self, claim: Claim) -> None:
         spans, self._expires_at, confirmed = claim.manifest.spans, math.inf, False
         while True:
-            config, now_ms = self._config(claim), self.context.system.true_ms()
-            dropped = machine.first_kept(spans, self.local, config, now_ms)
+            config, now_ms = self._current_log_config(claim), self.context.system.unskewed_now_ms()
+            dropped = machine.count_expired_spans(spans, self.local, config, now_ms)
             if dropped and not confirmed and spans[dropped - 1].end > self.local.log_start:
                 await self._confirm_settings()
                 confirmed = True
@@ -168,7 +174,7 @@ class Leader(Role):
             if not spans or not spans[0].level:
                 break
             async with self.context.requests:
-                spans = [*await claim.remote.page(spans[0]), *spans[1:]]
+                spans = [*await claim.remote.read_page(spans[0]), *spans[1:]]
         if spans and config.delete and config.retention_ms >= 0:
             left_ms = spans[0].youngest_ms + config.retention_ms + 1 - now_ms
             self._expires_at = self.loop.time() + left_ms / 1000
@@ -178,40 +184,48 @@ class Leader(Role):
         if not await self.context.cluster.confirmation.confirm(machine.CONFIRM_S, began=self.loop.time()):
             raise StoreError("the metadata quorum does not confirm the topic's settings")
 
-    async def _update(self, claim: Claim, source: TieredPartition) -> None:
+    async def _update_manifest(self, claim: Claim, source: TieredPartition) -> None:
         local, manifest = self.local, claim.manifest
         if local.log_start > manifest.log_start or source != manifest.source:
             async with self.context.requests:
-                manifest = await histories.trimmed(claim.remote, manifest, max(local.log_start, manifest.log_start))
-                await claim.write(replace(manifest, source=source), local)
+                manifest = await histories.trim_manifest(
+                    claim.remote, manifest, max(local.log_start, manifest.log_start)
+                )
+                await claim.write_manifest(replace(manifest, source=source), local)
 
-    async def _upload(self, claim: Claim) -> None:
+    async def _upload_next_segment(self, claim: Claim) -> None:
         local, manifest, upload = self.local, claim.manifest, self._pending
-        segment = machine.next_upload(manifest, local, self._config(claim))
+        segment = machine.next_segment_to_upload(manifest, local, self._current_log_config(claim))
         if segment is None or upload is None or upload.stem[:2] != (manifest.remote_end, segment.end):
             self._drop_upload()
             if segment is None:
                 return
-            upload = self._pending = Upload(claim.uploader.stem(manifest.remote_end, segment.end), self._may_send)
+            upload = self._pending = Upload(
+                claim.uploader.new_object_stem(manifest.remote_end, segment.end), self._check_upload_allowed
+            )
         if upload.span is None:
             if (self._sending is None or self._sending.done()) and self.loop.time() >= upload.retry.at:
-                self._sending = self.spawn(self._send(claim, upload, segment))
+                self._sending = self.spawn(self._send_segment(claim, upload, segment))
             return
         span, has_waited, upload.has_waited = upload.span, upload.has_waited, True
         if has_waited:
-            await claim.uploader.confirm(upload)
-        await claim.write(replace(manifest, spans=await claim.uploader.paged([*manifest.spans, span])), local, ATTEMPTS)
+            await claim.uploader.check_objects_exist(upload)
+        await claim.write_manifest(
+            replace(manifest, spans=await claim.uploader.pack_spans_into_pages([*manifest.spans, span])),
+            local,
+            ATTEMPTS,
+        )
         self._pending, self._waits_since = None, self.loop.time()
         self.wake()
 
-    async def _send(self, claim: Claim, upload: Upload, segment: ClosedSegment) -> None:
+    async def _send_segment(self, claim: Claim, upload: Upload, segment: ClosedSegment) -> None:
         local, source, retry = self.local, claim.manifest.source, upload.retry
-        with self.context.attempt(retry, f"{UPLOAD} of {source.topic}-{source.partition}"):
+        with self.context.record_failures(retry, f"{UPLOAD} of {source.topic}-{source.partition}"):
             try:
-                await claim.uploader.segment(upload, segment, local.epochs)
+                await claim.uploader.upload_segment(upload, segment, local.epochs)
             except StorageError as error:
                 # Node scrubs the segment and repairs it. The search for a marker may have failed in a later one.
-                file = names.parse(error.path.name)
+                file = names.parse_segment_name(error.path.name)
                 offset = segment.base if file is None else file.base
                 self.context.tell_node(ReadFailed(topic_id=local.topic_id, partition=local.partition, offset=offset))
                 raise
@@ -224,13 +238,13 @@ class Leader(Role):
             retry.at = 0.0
         self.loop.call_soon(self.wake)
 
-    async def _may_send(self) -> None:
+    async def _check_upload_allowed(self) -> None:
         """Nobody would delete what is uploaded after the topic's removal."""
         claim = self.claim
         assert claim is not None
         try:
-            found, _ = await claim.remote.manifest()
-            if found.removed or found.writer != claim.uploader.writer:
+            found, _ = await claim.remote.read_manifest()
+            if found.removed or found.writer_rank != claim.uploader.writer:
                 raise ConflictError(f"the manifest in {claim.remote.prefix} has changed")
         except (ConflictError, MissingObjectError, DamagedObjectError):
             claim.held = False
@@ -247,10 +261,10 @@ class Leader(Role):
         self._pending = self._sending = None
 
     @property
-    def _uploading(self) -> Stem | None:
+    def _pending_upload_stem(self) -> Stem | None:
         return None if self._pending is None else self._pending.stem
 
-    async def _make_room(self, claim: Claim) -> None:
+    async def _free_store_space(self, claim: Claim) -> None:
         """A full store takes no manifest before something is deleted. Each failed claim leads here."""
         (log_start, since), now = self._start_since, self.loop.time()
         if claim.held or self.local.log_start <= self._freed:
@@ -261,10 +275,10 @@ class Leader(Role):
             # The followers of a node that is cut off have not heard of the log start.
             await self._confirm_settings()
             async with self.context.requests:
-                await sweeps.make_room(claim, log_start)
+                await sweeps.delete_chunks_below(claim, log_start)
             self._freed = log_start
 
-    async def _release(self, claim: Claim) -> None:
+    async def _release_set_aside_segments(self, claim: Claim) -> None:
         """Delete the segments of the set-aside manifests that an operator has deleted, and then forget those."""
         now, manifest, kept = self.loop.time(), claim.manifest, []
         if not manifest.set_aside or now < self._release_at:
@@ -276,13 +290,13 @@ class Leader(Role):
                     kept.append(aside)
             for aside in manifest.set_aside:
                 if aside not in kept:
-                    await sweeps.release(claim, aside, kept, self._uploading)
+                    await sweeps.delete_set_aside_objects(claim, aside, kept, self._pending_upload_stem)
             if claim.held and kept != manifest.set_aside:
-                await claim.write(replace(manifest, set_aside=kept), self.local)
+                await claim.write_manifest(replace(manifest, set_aside=kept), self.local)
                 self._sweep_at = now
         self._release_at = now + machine.IDLE_S
 
-    async def _delete(self, claim: Claim) -> None:
+    async def _sweep_unreferenced_objects(self, claim: Claim) -> None:
         now, log_start = self.loop.time(), claim.manifest.log_start
         if self._sweep is None:
             whole = now >= self._sweep_at
@@ -292,7 +306,7 @@ class Leader(Role):
             if whole:
                 self._sweep_at = now + machine.SWEEP_S
         async with self.context.requests:
-            over = await self._sweep.step(claim, self.context.system.true_ms(), self._uploading)
+            over = await self._sweep.step(claim, self.context.system.unskewed_now_ms(), self._pending_upload_stem)
         if self._sweep.found_young:
             self._sweep_at = min(self._sweep_at, now + machine.GRACE_S)
         if over:

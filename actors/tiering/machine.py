@@ -36,9 +36,9 @@ class Retry:
     pause_s: float = 0.0
     error: str = ""
 
-    def delay(self, now: float, error: str = "", *, longest_s: float = 0.0) -> None:
+    def back_off(self, now: float, error: str = "", *, longest_s: float = 0.0) -> None:
         """Wait twice as long as last time. No count of failures would do: polls and errors have different limits."""
-        self.pause_s = backoff.pause_s(2, self.pause_s, longest_s or RETRY_MAX_S) if self.pause_s else RETRY_S
+        self.pause_s = backoff.backoff_delay_s(2, self.pause_s, longest_s or RETRY_MAX_S) if self.pause_s else RETRY_S
         self.at, self.error = now + self.pause_s, error
 
     def reset(self) -> None:
@@ -47,27 +47,27 @@ class Retry:
 
 def is_fenced(manifest: Manifest, writer: tuple[int, int]) -> bool:
     """Whether a newer generation or leader has claimed the manifest."""
-    return manifest.writer > writer
+    return manifest.writer_rank > writer
 
 
-def agreed_end(manifest: Manifest, local: LocalTier) -> int:
+def common_history_end(manifest: Manifest, local: LocalTier) -> int:
     """The offset up to which the manifest and the log have the same history.
 
     Two logs with the same epoch at one offset are equal below it (KIP-279). Where a log has neither records nor epochs,
     it does not contradict the manifest.
     """
     known_from = min(local.epochs[0][1], local.local_start) if local.epochs else local.local_start
-    ours, theirs = _ends(local.epochs, local.end), _ends(manifest.epochs, manifest.remote_end)
+    ours, theirs = _epoch_end_offsets(local.epochs, local.end), _epoch_end_offsets(manifest.epochs, manifest.remote_end)
     shared = (min(end, theirs[epoch]) for epoch, end in ours.items() if epoch in theirs)
     return min(max((known_from, *shared)), manifest.remote_end)
 
 
-def _ends(epochs: list[tuple[int, int]], end: int) -> dict[int, int]:
+def _epoch_end_offsets(epochs: list[tuple[int, int]], end: int) -> dict[int, int]:
     ends = [*(start for _, start in epochs[1:]), end]
     return {epoch: end for (epoch, _), end in zip(epochs, ends, strict=False)}
 
 
-def adopted_start(manifest: Manifest, local: LocalTier) -> int:
+def new_leader_log_start(manifest: Manifest, local: LocalTier) -> int:
     """The log start of a new leader.
 
     After an unclean election the log may have new records below the manifest's log start. Nobody has deleted those.
@@ -76,7 +76,7 @@ def adopted_start(manifest: Manifest, local: LocalTier) -> int:
     return max(local.log_start, min(manifest.log_start, max(newer, local.local_start)))
 
 
-def epochs_for(manifest: Manifest, local: LocalTier) -> list[tuple[int, int]]:
+def merge_leader_epochs(manifest: Manifest, local: LocalTier) -> list[tuple[int, int]]:
     """The leader epochs of the manifest's records: the log's, and below them those that the manifest had."""
     cache = EpochCache(manifest.epochs)
     for epoch, start in local.epochs:
@@ -87,7 +87,7 @@ def epochs_for(manifest: Manifest, local: LocalTier) -> list[tuple[int, int]]:
     return cache.entries
 
 
-def next_upload(manifest: Manifest, local: LocalTier, config: LogConfig) -> ClosedSegment | None:
+def next_segment_to_upload(manifest: Manifest, local: LocalTier, config: LogConfig) -> ClosedSegment | None:
     """The segment that holds the remote end, if it may be uploaded."""
     end = manifest.remote_end
     if config.remote_log_copy_disable or end < local.log_start:
@@ -95,11 +95,11 @@ def next_upload(manifest: Manifest, local: LocalTier, config: LogConfig) -> Clos
     return next((segment for segment in local.segments if segment.base <= end < segment.end <= local.last_stable), None)
 
 
-def first_kept(spans: Sequence[Span], local: LocalTier, config: LogConfig, now_ms: int) -> int:
+def count_expired_spans(spans: Sequence[Span], local: LocalTier, config: LogConfig, now_ms: int) -> int:
     """How many spans total retention drops. If the next one is a page, unpack it and ask again."""
     if not config.delete or not spans:
         return 0
-    size = sum(span.size for span in spans) + _bytes_from(local, spans[-1].end)
+    size = sum(span.size for span in spans) + _local_only_bytes(local, spans[-1].end)
     for number, span in enumerate(spans):
         size -= span.size
         too_old = 0 <= config.retention_ms < now_ms - span.youngest_ms
@@ -108,7 +108,7 @@ def first_kept(spans: Sequence[Span], local: LocalTier, config: LogConfig, now_m
     return len(spans)
 
 
-def _bytes_from(local: LocalTier, remote_end: int) -> int:
+def _local_only_bytes(local: LocalTier, remote_end: int) -> int:
     """The bytes that are only local, or fewer: the report may be older than the last upload."""
     if local.pending_from >= remote_end:
         return local.pending_bytes
@@ -122,6 +122,6 @@ def may_delete(manifest: Manifest, stem: Stem) -> bool:
 
     What an earlier generation has left above the log start may be the only copy of records that ``recover`` has lost.
     """
-    if stem.writer > manifest.writer or any(aside.keeps(stem) for aside in manifest.set_aside):
+    if stem.writer_rank > manifest.writer_rank or any(aside.may_contain(stem) for aside in manifest.set_aside):
         return False
     return stem.end <= manifest.log_start or stem.generation == manifest.generation

@@ -22,18 +22,18 @@ class Proof:
         self._stale: list[str | None] = []
         self._retry, self._lock = Retry(), asyncio.Lock()
 
-    async def require(self) -> None:
+    async def require_conditional_writes(self) -> None:
         """Raise ``StoreError`` unless it passes. All partitions share one attempt."""
         async with self._lock:
             if not self.passed and self._cluster.loop.time() >= self._retry.at:
                 try:
-                    await self._try()
+                    await self._probe_conditional_writes()
                 except StoreError as error:
-                    self._retry.delay(self._cluster.loop.time(), str(error))
+                    self._retry.back_off(self._cluster.loop.time(), str(error))
         if not self.passed:
             raise StoreError(f"records stay on disk until the store has passed its check: {self._retry.error}")
 
-    async def _try(self) -> None:
+    async def _probe_conditional_writes(self) -> None:
         store, cluster = self._store, self._cluster
         key = f"{names.cluster_prefix(cluster.image.cluster_id)}{probe.PROBES}{cluster.node}"
         if not self._stale:
@@ -42,7 +42,7 @@ class Proof:
             self._stale = [probe.NO_VERSION, None]
         try:
             while self._stale:
-                await probe.expect_refusal(store, key, self._stale[0])
+                await probe.expect_write_conflict(store, key, self._stale[0])
                 del self._stale[0]
         except probe.UnconditionalError:
             self._stale = []

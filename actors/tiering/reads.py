@@ -53,32 +53,36 @@ class Reads(Component):
         self._line.close()
         await self.cache.close()
 
-    def take(self, lane: Lane, request: int, message: m.ReadRemote | m.SearchRemote) -> None:
+    def handle_request(self, lane: Lane, request: int, message: m.ReadRemote | m.SearchRemote) -> None:
         """Answer this request, now or later."""
         claim = self._claimed(message.topic_id, message.partition)
         if claim is None or claim.manifest.epoch != message.epoch:
-            _refuse(lane, request, f"this node has not claimed the manifest in leader epoch {message.epoch}")
+            _reply_storage_error(
+                lane, request, f"this node has not claimed the manifest in leader epoch {message.epoch}"
+            )
         elif len(self.tasks) >= REQUESTS_MAX:
-            _refuse(lane, request, f"{REQUESTS_MAX} reads wait for the store")
+            _reply_storage_error(lane, request, f"{REQUESTS_MAX} reads wait for the store")
         else:
-            self.spawn(self._answer(lane, request, message, claim))
+            self.spawn(self._serve_request(lane, request, message, claim))
 
-    async def _answer(self, lane: Lane, request: int, message: m.ReadRemote | m.SearchRemote, claim: Claim) -> None:
+    async def _serve_request(
+        self, lane: Lane, request: int, message: m.ReadRemote | m.SearchRemote, claim: Claim
+    ) -> None:
         offset = message.offset if isinstance(message, m.ReadRemote) else message.start
         try:
             if isinstance(message, m.ReadRemote):
-                await self._read(lane, request, message, claim)
+                await self._serve_chunk_read(lane, request, message, claim)
             else:
-                lane.reply(request, await self._search(message, claim))
+                lane.reply(request, await self._search_by_timestamp(message, claim))
         except (StoreError, StorageError) as error:
-            _refuse(lane, request, str(error))
+            _reply_storage_error(lane, request, str(error))
             # Otherwise retention has removed the records, and the reader will hear that from the leader.
             if offset >= claim.manifest.log_start:
-                self._note(claim, offset, error)
+                self._record_read_failure(claim, offset, error)
         else:
             self._failures.pop((message.topic_id, message.partition, offset), None)
 
-    def _note(self, claim: Claim, offset: int, error: Failure) -> None:
+    def _record_read_failure(self, claim: Claim, offset: int, error: Failure) -> None:
         source, now = claim.manifest.source, self.loop.time()
         problem = f"{source.topic}-{source.partition} cannot be read from offset {offset}: {error}"
         self.errors += 1
@@ -89,7 +93,7 @@ class Reads(Component):
             self._warn_at = now + FAILURE_S
             log.warning("%s", problem)
 
-    def problems(self) -> list[str]:
+    def recent_read_failures(self) -> list[str]:
         """The reads that have failed lately, unless they have succeeded since, or their records are gone."""
         since = self.loop.time() - FAILURE_S
         return [
@@ -100,46 +104,46 @@ class Reads(Component):
             and offset >= claim.manifest.log_start
         ]
 
-    async def _read(self, lane: Lane, request: int, wish: m.ReadRemote, claim: Claim) -> None:
+    async def _serve_chunk_read(self, lane: Lane, request: int, wish: m.ReadRemote, claim: Claim) -> None:
         remote, offset = claim.remote, wish.offset
         async with self._lookups:
-            segment = await remote.find(claim.manifest.spans, offset)
+            segment = await remote.find_segment(claim.manifest.spans, offset)
             if segment is None or offset < segment.start:
-                raise _missing(claim, offset)
-            index = await remote.index(segment)
+                raise _missing_offset_error(claim, offset)
+            index = await remote.read_index(segment)
         chunk = index.chunks_from(offset)[0]
-        count = AHEAD if self.cache.is_ahead(remote, chunk) else 1
+        count = AHEAD if self.cache.is_unused_prefetch(remote, chunk) else 1
         lane.reply(request, await self.cache.get(remote, index, chunk))
         if wish.ahead:
-            self.cache.passed(remote, offset)
+            self.cache.on_reader_reached_offset(remote, offset)
             # The reader meets an error itself, if it gets that far.
             with contextlib.suppress(StoreError):
                 await self._read_ahead(claim, chunk.end, count)
 
     async def _read_ahead(self, claim: Claim, offset: int, count: int) -> None:
         async with self._lookups:
-            while count and (segment := await claim.remote.find(claim.manifest.spans, offset)):
-                index = await claim.remote.index(segment)
+            while count and (segment := await claim.remote.find_segment(claim.manifest.spans, offset)):
+                index = await claim.remote.read_index(segment)
                 for chunk in index.chunks_from(offset)[:count]:
                     if not self.cache.read_ahead(claim.remote, index, chunk):
                         return
                     count -= 1
                 offset = segment.end
 
-    async def _search(self, wish: m.SearchRemote, claim: Claim) -> m.OffsetFound:
+    async def _search_by_timestamp(self, wish: m.SearchRemote, claim: Claim) -> m.OffsetFound:
         async with self._searches:
             if claim.manifest.remote_end < wish.end:
-                raise _missing(claim, wish.end - 1)
+                raise _missing_offset_error(claim, wish.end - 1)
             search = TimeSearch(self._system.files, self.cache, self._line, claim.remote, claim.manifest.spans, wish)
             return await search.run()
 
 
-def _missing(claim: Claim, offset: int) -> StoreError:
+def _missing_offset_error(claim: Claim, offset: int) -> StoreError:
     manifest = claim.manifest
     return StoreError(
         f"offset {offset} is not in {claim.remote.prefix}, which has {manifest.log_start} up to {manifest.remote_end}"
     )
 
 
-def _refuse(lane: Lane, request: int, reason: str) -> None:
+def _reply_storage_error(lane: Lane, request: int, reason: str) -> None:
     lane.reply(request, m.Refused(code=KafkaStorageError.code, reason=reason))

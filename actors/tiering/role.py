@@ -28,16 +28,16 @@ class Role(Component, ABC):
         self.spawn(self._run())
 
     @abstractmethod
-    async def work(self, source: TieredPartition) -> float:
+    async def run_due_work(self, source: TieredPartition) -> float:
         """Do what is due. Returns the loop's time at which to look again."""
 
-    def report(self, local: LocalTier) -> None:
+    def on_replica_report(self, local: LocalTier) -> None:
         """Take the replica's next report."""
         self.local = local
         self.wake()
 
     def wake(self) -> None:
-        """Have ``work`` called again."""
+        """Have ``run_due_work`` called again."""
         self._woken.set()
 
     def close(self) -> None:
@@ -45,10 +45,10 @@ class Role(Component, ABC):
         self.cancel_tasks()
         self._alarm.close()
 
-    def tell(self, manifest: Manifest, log_start: int, remote_end: int) -> None:
+    def notify_replica(self, manifest: Manifest, log_start: int, remote_end: int) -> None:
         """Tell the replica what the store has, if that is news."""
         told = RemoteTier(
-            log_start=log_start, remote_end=remote_end, size=manifest.size, youngest_ms=manifest.youngest_ms
+            log_start=log_start, remote_end=remote_end, size=manifest.size, youngest_ms=manifest.retention_timestamp_ms
         )
         if told != self.told:
             self.told = told
@@ -58,6 +58,6 @@ class Role(Component, ABC):
         while True:
             self._woken.clear()
             self._alarm.cancel()
-            if (source := self.context.source(self.local)) is not None:
-                self._alarm.set(max(await self.work(source), self.loop.time()))
+            if (source := self.context.source_partition(self.local)) is not None:
+                self._alarm.set(max(await self.run_due_work(source), self.loop.time()))
             await self._woken.wait()

@@ -28,7 +28,7 @@ class Sweep:
         page = await remote.store.list(remote.prefix, after=self._after, limit=stores.PAGE_MAX)
         keys, over = [], len(page) < stores.PAGE_MAX
         for key, _, modified_ms in page:
-            stem = names.parse(key.removeprefix(remote.prefix))
+            stem = names.parse_stem(key.removeprefix(remote.prefix))
             if stem is None or stem == uploading:
                 continue
             over |= not self.whole and stem.start >= manifest.log_start
@@ -36,14 +36,14 @@ class Sweep:
                 continue
             if stem.end <= manifest.log_start:
                 keys.append(key)
-            elif self.whole and not await remote.has(manifest.spans, stem):
+            elif self.whole and not await remote.spans_contain_stem(manifest.spans, stem):
                 if now_ms - modified_ms >= machine.GRACE_S * 1000:
                     keys.append(key)
                 else:
                     self.found_young = True
         if self.whole:
             # A manifest that was built again may name other objects. This also finds a lost one within a day.
-            await claim.check()
+            await claim.verify_still_held()
         if keys:
             await remote.store.delete(keys)
         if page:
@@ -51,44 +51,48 @@ class Sweep:
         return over
 
 
-async def make_room(claim: Claim, log_start: int) -> None:
+async def delete_chunks_below(claim: Claim, log_start: int) -> None:
     """Delete the chunks below the log start, although the store takes no manifest that says so.
 
     Indexes and pages stay, so that the stored manifest can still be trimmed.
     """
     stored, end = claim.stored, min(log_start, claim.cut_from)
 
-    async def goes(name: str, stem: Stem) -> bool:
+    async def should_delete(name: str, stem: Stem) -> bool:
         return (
-            name.endswith(names.CHUNK) and stem.end <= end and not any(aside.keeps(stem) for aside in stored.set_aside)
+            name.endswith(names.CHUNK)
+            and stem.end <= end
+            and not any(aside.may_contain(stem) for aside in stored.set_aside)
         )
 
-    await _delete(claim, "", end, goes)
+    await _delete_matching_objects(claim, "", end, should_delete)
 
 
-async def release(claim: Claim, aside: SetAside, kept: list[SetAside], uploading: Stem | None) -> None:
+async def delete_set_aside_objects(claim: Claim, aside: SetAside, kept: list[SetAside], uploading: Stem | None) -> None:
     """Delete the objects that only this set-aside manifest has kept, of any generation."""
 
-    async def goes(name: str, stem: Stem) -> bool:
-        if stem == uploading or not aside.keeps(stem) or any(other.keeps(stem) for other in kept):
+    async def should_delete(name: str, stem: Stem) -> bool:
+        if stem == uploading or not aside.may_contain(stem) or any(other.may_contain(stem) for other in kept):
             return False
-        return not await claim.remote.has(claim.stored.spans, stem)
+        return not await claim.remote.spans_contain_stem(claim.stored.spans, stem)
 
-    await _delete(claim, f"{claim.remote.prefix}{aside.start:020d}", aside.end, goes)
+    await _delete_matching_objects(claim, f"{claim.remote.prefix}{aside.start:020d}", aside.end, should_delete)
 
 
-async def _delete(claim: Claim, after: str, end: int, goes: Callable[[str, Stem], Awaitable[bool]]) -> None:
+async def _delete_matching_objects(
+    claim: Claim, after: str, end: int, goes: Callable[[str, Stem], Awaitable[bool]]
+) -> None:
     """Delete the chosen objects that begin below ``end``."""
     store, prefix = claim.remote.store, claim.remote.prefix
     while after < f"{prefix}{end:020d}" and (page := await store.list(prefix, after=after, limit=stores.PAGE_MAX)):
         keys = []
         for key, _, _ in page:
-            stem = names.parse(name := key.removeprefix(prefix))
-            if stem is not None and stem.writer <= claim.stored.writer and await goes(name, stem):
+            stem = names.parse_stem(name := key.removeprefix(prefix))
+            if stem is not None and stem.writer_rank <= claim.stored.writer_rank and await goes(name, stem):
                 keys.append(key)
         if keys:
             # No write has fenced other leaders, and a newer one may need these objects.
-            if (await claim.remote.manifest())[0] != claim.stored:
+            if (await claim.remote.read_manifest())[0] != claim.stored:
                 raise ConflictError(f"{prefix}{names.MANIFEST} has changed")
             await store.delete(keys)
         after = page[-1].key

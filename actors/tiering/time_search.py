@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from functools import partial
 
-from logeion.log.batches.bodies import UNREADABLE, check_count, with_body
+from logeion.log.batches.bodies import UNREADABLE, check_record_count, with_decompressed_body
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
-from logeion.log.disk.store import failed
+from logeion.log.disk.store import wrap_os_error
 from logeion.log.disk.walk import Walk
 from logeion.log.reading.view import Descriptor
 from logeion.log.steps import Steps
@@ -16,7 +16,7 @@ from logeion.tiering.manifest import Span
 from logeion.tiering.remote_log import RemoteLog
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import StorageError
-from logeion.wire.spans import pages
+from logeion.wire.spans import iter_record_pages
 
 from ..messages import OffsetFound, SearchRemote
 from ..runtime.loop.pacer import Line
@@ -40,39 +40,41 @@ class TimeSearch:
     async def run(self) -> OffsetFound:
         """Raises ``StoreError`` or ``StorageError``."""
         if self._wish.newest:
-            self._least = max(self._least, await self._newest_known())
+            self._least = max(self._least, await self._max_known_timestamp())
         offset, end = self._wish.start, self._wish.end
-        while (segment := await self._remote.find(self._spans, offset, self._least)) and segment.start < end:
-            index = await self._remote.index(segment)
+        while (segment := await self._remote.find_segment(self._spans, offset, self._least)) and segment.start < end:
+            index = await self._remote.read_index(segment)
             for chunk in index.chunks_from(offset):
-                if chunk.start < end and chunk.max_timestamp >= self._least and await self._in_chunk(index, chunk):
+                if chunk.start < end and chunk.max_timestamp >= self._least and await self._search_chunk(index, chunk):
                     return self._found
             offset = segment.end
         return self._found
 
-    async def _newest_known(self) -> int:
+    async def _max_known_timestamp(self) -> int:
         """The largest timestamp of the chunks that have lost no record to the log start."""
         remote, start = self._remote, self._wish.start
-        stamps = [span.max_timestamp for span in await remote.unpacked(self._spans, start + 1) if span.start > start]
-        if first := await remote.find(self._spans, start):
-            stamps += [chunk.max_timestamp for chunk in (await remote.index(first)).chunks_from(start)[1:]]
+        stamps = [
+            span.max_timestamp for span in await remote.unpack_pages_at(self._spans, start + 1) if span.start > start
+        ]
+        if first := await remote.find_segment(self._spans, start):
+            stamps += [chunk.max_timestamp for chunk in (await remote.read_index(first)).chunks_from(start)[1:]]
         return max(stamps, default=-1)
 
-    async def _in_chunk(self, index: Index, chunk: Chunk) -> bool:
+    async def _search_chunk(self, index: Index, chunk: Chunk) -> bool:
         """Whether the search ends here."""
         cached = await self._cache.get(self._remote, index, chunk)
         path = f"{self._cache.directory}/{cached.name}"
         try:
-            return await self._line.run(self._in_file(Descriptor(self._files, path), cached.size, path))
+            return await self._line.run(self._search_file(Descriptor(self._files, path), cached.size, path))
         except OSError as error:
-            raise failed(error, "read", path) from error
+            raise wrap_os_error(error, "read", path) from error
 
-    def _in_file(self, file: Descriptor, size: int, path: str) -> Steps[bool]:
+    def _search_file(self, file: Descriptor, size: int, path: str) -> Steps[bool]:
         try:
             walk = Walk(self._files, file.fd, 0, size, next_offset=0)
             for position, header in walk:
                 wanted = header.count and header.max_timestamp >= self._least and header.last_offset >= self._wish.start
-                if wanted and (yield from self._in_batch(file.read(header.size, position), header)):
+                if wanted and (yield from self._search_batch(file.read(header.size, position), header)):
                     return True
                 yield None
         finally:
@@ -81,23 +83,25 @@ class TimeSearch:
             raise StorageError(f"{path} is damaged at byte {walk.position}: {walk.fault}", path)
         return False
 
-    def _in_batch(self, data: bytes, header: BatchHeader) -> Steps[bool]:
+    def _search_batch(self, data: bytes, header: BatchHeader) -> Steps[bool]:
         try:
-            check_count(header, self._config)
-            return (yield from with_body(data, header, self._config, partial(self._in_body, header)))
+            check_record_count(header, self._config)
+            return (
+                yield from with_decompressed_body(data, header, self._config, partial(self._search_records, header))
+            )
         except UNREADABLE:
             # As in the local search: a reader that starts at the batch misses no record that is new enough.
-            return self._take(max(header.base_offset, self._wish.start), header.max_timestamp, header)
+            return self._record_match(max(header.base_offset, self._wish.start), header.max_timestamp, header)
 
-    def _in_body(self, header: BatchHeader, body: memoryview) -> Steps[bool]:
-        for page in pages(body, header):
+    def _search_records(self, header: BatchHeader, body: memoryview) -> Steps[bool]:
+        for page in iter_record_pages(body, header):
             for delta, when, _, _, _, _ in page:
-                if when >= self._least and self._take(header.base_offset + delta, when, header):
+                if when >= self._least and self._record_match(header.base_offset + delta, when, header):
                     return True
             yield None
         return False
 
-    def _take(self, offset: int, timestamp: int, header: BatchHeader) -> bool:
+    def _record_match(self, offset: int, timestamp: int, header: BatchHeader) -> bool:
         if not self._wish.start <= offset < min(header.next_offset, self._wish.end):
             return False
         self._found = OffsetFound(offset=offset, timestamp=timestamp, leader_epoch=header.leader_epoch)

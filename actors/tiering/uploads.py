@@ -13,19 +13,19 @@ from logeion.log.disk.store import Store
 from logeion.log.restart.tier import snapshot_at
 from logeion.tiering import names, objects
 from logeion.tiering.chunks import Chunk, Index
-from logeion.tiering.manifest import Span, full_page, page_span
+from logeion.tiering.manifest import Span, page_span, spans_filling_page
 from logeion.tiering.names import Stem
 from logeion.tiering.objects import DamagedObjectError, Ref
 from logeion.tiering.remote_log import RemoteLog
 from logeion.tiering.stores import PAGE_MAX, ConflictError, MissingObjectError, StoreError
 from logeion.wire.errors import StorageError
 
-from ..backoff import pause_s
+from ..backoff import backoff_delay_s
 from ..messages import ClosedSegment, LocalTier
 from . import machine
 from .context import Context
 from .machine import Retry
-from .segments import Batches, Outcomes, SegmentReader, between
+from .segments import Batches, Outcomes, SegmentReader, batches_in_range
 
 # The chunks of one segment that are sent at the same time.
 WINDOW = 4
@@ -37,7 +37,7 @@ ATTEMPTS = 7
 T = TypeVar("T")
 
 
-async def repeated(write: Callable[[], Awaitable[T]], attempts: int) -> T:
+async def retry_write(write: Callable[[], Awaitable[T]], attempts: int) -> T:
     """Try a write again after pauses. A throttled store may never take two writes in a row."""
     for failures in range(1, attempts):
         try:
@@ -45,7 +45,7 @@ async def repeated(write: Callable[[], Awaitable[T]], attempts: int) -> T:
         except ConflictError:
             raise
         except StoreError:
-            pause = pause_s(failures, machine.RETRY_S, machine.RETRY_MAX_S)
+            pause = backoff_delay_s(failures, machine.RETRY_S, machine.RETRY_MAX_S)
         await asyncio.sleep(pause)
     return await write()
 
@@ -77,41 +77,45 @@ class Uploader:
         self._directory = Store(context.system.files, local.directory)
         self._outcomes: Outcomes = {}
 
-    def stem(self, start: int, end: int) -> Stem:
+    def new_object_stem(self, start: int, end: int) -> Stem:
         """The stem of a new attempt."""
         return Stem(start, end, *self.writer, self._context.system.chance.getrandbits(64))
 
-    async def put(self, name: str, data: bytes) -> Ref:
+    async def put_and_verify(self, name: str, data: bytes) -> Ref:
         """Write a small object, and check what the store has."""
-        ref = Ref.to(name, data)
-        await repeated(partial(self.remote.store.put, self.remote.prefix + name, data), ATTEMPTS)
+        ref = Ref.from_data(name, data)
+        await retry_write(partial(self.remote.store.put, self.remote.prefix + name, data), ATTEMPTS)
         await self._verify(ref)
         return ref
 
     async def _verify(self, ref: Ref) -> None:
         await self.remote.read(ref)
 
-    async def segment(self, upload: Upload, segment: ClosedSegment, epochs: list[tuple[int, int]]) -> None:
+    async def upload_segment(self, upload: Upload, segment: ClosedSegment, epochs: list[tuple[int, int]]) -> None:
         """Send what the store lacks of a local segment, and set ``upload.span``."""
         context = self._context
         chunks: list[Chunk] = []
-        opened = partial(SegmentReader, self._directory, segment, upload.stem.start, epochs, context.system.true_ms())
+        opened = partial(
+            SegmentReader, self._directory, segment, upload.stem.start, epochs, context.system.unskewed_now_ms()
+        )
         async with context.uploads:
             if upload.check is not None:
                 await upload.check()
             try:
-                reader = await context.in_thread(opened)
+                reader = await context.run_in_thread(opened)
                 while reader.offset < segment.end:
-                    contents = await context.in_thread(partial(reader.take, WINDOW))
-                    chunks += await self._chunks(upload, len(chunks), contents)
-                aborted, self._outcomes = await context.in_thread(partial(reader.aborted, self._outcomes))
+                    contents = await context.run_in_thread(partial(reader.read_next_chunks, WINDOW))
+                    chunks += await self._upload_chunks(upload, len(chunks), contents)
+                aborted, self._outcomes = await context.run_in_thread(
+                    partial(reader.find_aborted_transactions, self._outcomes)
+                )
             except StorageError:
                 await self._discard(upload)
                 raise
             index = Index(chunks, aborted, reader.snapshot)
-            upload.span = await self._index(upload, index, reader.modified_ms, reader.last_crc)
+            upload.span = await self._upload_index(upload, index, reader.modified_ms, reader.last_crc)
 
-    async def confirm(self, upload: Upload) -> None:
+    async def check_objects_exist(self, upload: Upload) -> None:
         """Look whether the objects are still there. Somebody may have deleted them meanwhile, to make room."""
         prefix, missing = self.remote.prefix, set(upload.refs)
         after = first = f"{prefix}{upload.stem}"
@@ -128,53 +132,61 @@ class Uploader:
             upload.span = None
             raise StoreError(f"{prefix}{min(missing)} was deleted during its upload")
 
-    async def part(self, segment: Span, start: int, end: int) -> Span:
+    async def copy_segment_range(self, segment: Span, start: int, end: int) -> Span:
         """Copy a part of a remote segment. ``end`` is the segment's end, or the base of a local segment."""
-        context, upload, index = self._context, Upload(self.stem(start, end)), await self.remote.index(segment)
+        context, upload, index = (
+            self._context,
+            Upload(self.new_object_stem(start, end)),
+            await self.remote.read_index(segment),
+        )
         snapshot, crc = index.snapshot, segment.last_crc if end == segment.end else None
         if end < segment.end:
-            snapshot = await context.in_thread(partial(snapshot_at, self._directory, end, context.system.true_ms()))
+            snapshot = await context.run_in_thread(
+                partial(snapshot_at, self._directory, end, context.system.unskewed_now_ms())
+            )
         chunks: list[Chunk] = []
         async with context.copies:
             try:
                 for chunk in index.chunks_from(start):
                     if chunk.start < end:
                         data = bytes(await self.remote.read(chunk.ref))
-                        batches = between(data, max(chunk.start, start), min(chunk.end, end))
-                        chunks += await self._chunks(upload, len(chunks), [batches])
-                index = Index(chunks, index.aborted_in(start, end), snapshot)
-                return await self._index(upload, index, segment.youngest_ms, crc)
+                        batches = batches_in_range(data, max(chunk.start, start), min(chunk.end, end))
+                        chunks += await self._upload_chunks(upload, len(chunks), [batches])
+                index = Index(chunks, index.aborted_in_range(start, end), snapshot)
+                return await self._upload_index(upload, index, segment.youngest_ms, crc)
             except StoreError:
                 await self._discard(upload)
                 raise
 
-    async def paged(self, spans: list[Span]) -> list[Span]:
+    async def pack_spans_into_pages(self, spans: list[Span]) -> list[Span]:
         """The same segments, after the last spans have moved into the pages that they fill."""
-        while full := full_page(spans):
-            ref = await self.put(f"{self.stem(full[0].start, full[-1].end)}{names.PAGE}", objects.encode(full))
+        while full := spans_filling_page(spans):
+            ref = await self.put_and_verify(
+                f"{self.new_object_stem(full[0].start, full[-1].end)}{names.PAGE}", objects.encode(full)
+            )
             spans = [*spans[: -len(full)], page_span(full, ref)]
         return spans
 
-    async def _chunks(self, upload: Upload, first: int, contents: list[Batches]) -> list[Chunk]:
-        named = {upload.stem.chunk(number): batches.data for number, batches in enumerate(contents, first)}
-        await self._send(upload, named)
+    async def _upload_chunks(self, upload: Upload, first: int, contents: list[Batches]) -> list[Chunk]:
+        named = {upload.stem.chunk_name(number): batches.data for number, batches in enumerate(contents, first)}
+        await self._put_objects_with_retries(upload, named)
         return [
             Chunk(batches.start, batches.end, batches.max_timestamp, upload.refs[name])
             for name, batches in zip(named, contents, strict=True)
         ]
 
-    async def _index(self, upload: Upload, index: Index, modified_ms: int, last_crc: int | None) -> Span:
+    async def _upload_index(self, upload: Upload, index: Index, modified_ms: int, last_crc: int | None) -> Span:
         stem, name = upload.stem, f"{upload.stem}{names.INDEX}"
-        await self._send(upload, {name: objects.encode(index)})
+        await self._put_objects_with_retries(upload, {name: objects.encode(index)})
         size = sum(chunk.ref.size for chunk in index.chunks)
         newest = max(chunk.max_timestamp for chunk in index.chunks)
         youngest = newest if newest >= 0 else modified_ms
         return Span(stem.start, stem.end, size, newest, youngest, upload.refs[name], last_crc=last_crc)
 
-    async def _send(self, upload: Upload, named: dict[str, bytes]) -> None:
+    async def _put_objects_with_retries(self, upload: Upload, named: dict[str, bytes]) -> None:
         """Write these objects. After a failure it pauses, and goes on with those that the store lacks."""
         for name, data in named.items():
-            if upload.refs.setdefault(name, ref := Ref.to(name, data)) != ref:
+            if upload.refs.setdefault(name, ref := Ref.from_data(name, data)) != ref:
                 # A late write of the first content could replace the second.
                 await self._discard(upload)
                 raise StoreError(f"the content of {name} has changed during its upload")
@@ -185,18 +197,18 @@ class Uploader:
             if failures:
                 upload.has_waited = True
                 await asyncio.sleep(upload.retry.pause_s)
-            with self._context.attempt(upload.retry, "upload a segment"):
+            with self._context.record_failures(upload.retry, "upload a segment"):
                 if failures and upload.check is not None:
                     await upload.check()
-                sends = [self._send_once(upload, name, named[name]) for name in lacking]
+                sends = [self._put_object_once(upload, name, named[name]) for name in lacking]
                 for error in await asyncio.gather(*sends, return_exceptions=True):
                     if error is not None:
                         raise error
                 upload.retry.reset()
             failures = failures + 1 if upload.verified.isdisjoint(lacking) else 1
 
-    async def _send_once(self, upload: Upload, name: str, data: bytes) -> None:
-        async with self._context.flow.turn(len(data)):
+    async def _put_object_once(self, upload: Upload, name: str, data: bytes) -> None:
+        async with self._context.flow.acquire_transfer_slot(len(data)):
             if name not in upload.written:
                 await self.remote.store.put(self.remote.prefix + name, data)
                 upload.written.add(name)
@@ -210,7 +222,7 @@ class Uploader:
     async def _discard(self, upload: Upload) -> None:
         """Delete the objects, and begin anew. Otherwise a lasting failure would fill the store before a sweep."""
         keys = [self.remote.prefix + name for name in upload.refs]
-        upload.stem = self.stem(upload.stem.start, upload.stem.end)
+        upload.stem = self.new_object_stem(upload.stem.start, upload.stem.end)
         upload.refs, upload.written, upload.verified = {}, set(), set()
         with contextlib.suppress(StoreError):
             for first in range(0, len(keys), PAGE_MAX):

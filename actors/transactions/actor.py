@@ -49,8 +49,10 @@ class TransactionShell(StateLogShell):
         super().__init__(spec, system)
         self._epoch = spec.epoch
         self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket, self.suspicion)
-        self._topics: Topics = Topics(self.system, spec.run_dir, lambda: self._leaders.follow(self._topics.image))
-        self._markers = Markers(self.loop, self._topics, self._leaders, spec.epoch, self._marked)
+        self._topics: Topics = Topics(
+            self.system, spec.run_dir, lambda: self._leaders.on_metadata_changed(self._topics.image)
+        )
+        self._markers = Markers(self.loop, self._topics, self._leaders, spec.epoch, self._on_markers_committed)
         self._unsent: deque[Write] = deque()
         self._flushing = self._ticking = False
 
@@ -58,53 +60,53 @@ class TransactionShell(StateLogShell):
         """Fence the earlier coordinators, read the log, finish the prepared transactions, listen."""
         spec = self.spec
         self._topics.start()
-        end = await self.fence(WRITER)
+        end = await self.fence_other_writers(WRITER)
         newest: dict[bytes, bytes | None] = {}
         await self.replay(end, newest.__setitem__)
         self.machine = TransactionMachine(self.config.transactions, end, self._epoch)
-        effects = await Line(self.system.pacer, self.loop).run(self._load(newest))
+        effects = await Line(self.system.pacer, self.loop).run(self._load_transactions(newest))
         self.machine.expiry_delay.begin(self.loop.time())
         self.listen(transactions_socket(spec.topic_id, spec.partition))
-        self._carry_out(effects)
-        self.after(IDLE_TICK_S, self._wake)
+        self._apply_effects(effects)
+        self.call_later(IDLE_TICK_S, self._on_idle_timer)
 
-    def _load(self, newest: dict[bytes, bytes | None]) -> Steps[list[Effect]]:
+    def _load_transactions(self, newest: dict[bytes, bytes | None]) -> Steps[list[Effect]]:
         effects: list[Effect] = []
         while newest:
             if (stored := records.decode(*newest.popitem())) is not None:
-                effects += self.machine.load(*stored)
+                effects += self.machine.load_transaction(*stored)
             yield None
         return effects
 
     # Events
 
     @handles(m.Enlist, m.EndTransaction, m.InitProducer)
-    def _request(self, lane: Lane, request: int, message: Request) -> None:
+    def _on_producer_request(self, lane: Lane, request: int, message: Request) -> None:
         if self.writer.refusal is not None:
             lane.reply(request, self.writer.refusal)
             return
         if isinstance(message, m.Enlist):
             self._markers.metadata_needed = max(self._markers.metadata_needed, message.applied)
-        self._carry_out(self.machine.handle((lane, request), message, self.system.now_ms()))
+        self._apply_effects(self.machine.handle((lane, request), message, self.system.now_ms()))
 
     @handles(m.ListTransactions)
-    def _describe(self, lane: Lane, request: int, message: m.ListTransactions) -> None:
-        self._carry_out(self.machine.describe((lane, request), message, self.writer.refusal))
+    def _on_list_transactions(self, lane: Lane, request: int, message: m.ListTransactions) -> None:
+        self._apply_effects(self.machine.describe_transactions((lane, request), message, self.writer.refusal))
 
-    def _marked(self, transactional_id: str) -> None:
-        self._carry_out(self.machine.marked(transactional_id, self.system.now_ms()))
+    def _on_markers_committed(self, transactional_id: str) -> None:
+        self._apply_effects(self.machine.on_markers_committed(transactional_id, self.system.now_ms()))
 
-    def _committed(self, end: int) -> None:
-        self._carry_out(self.machine.committed(end))
+    def _on_records_committed(self, end: int) -> None:
+        self._apply_effects(self.machine.on_records_committed(end))
 
-    def _wake(self) -> None:
-        self.after(IDLE_TICK_S, self._wake)
+    def _on_idle_timer(self) -> None:
+        self.call_later(IDLE_TICK_S, self._on_idle_timer)
         self._tick_soon()
 
     def _tick_soon(self) -> None:
         if not self._ticking:
             self._ticking = True
-            self.after(TICK_S, self._tick, self.loop.time() + TICK_S)
+            self.call_later(TICK_S, self._tick, self.loop.time() + TICK_S)
 
     def _tick(self, planned: float) -> None:
         """A late tick ends only what was due at its planned time: a commit may lie unread since then.
@@ -112,9 +114,9 @@ class TransactionShell(StateLogShell):
         A stall extends no timeout beyond the next tick, because consumers wait for each open transaction.
         """
         mono, now_ms = self.loop.time(), self.system.now_ms()
-        self._carry_out(self.machine.read_clocks(mono, now_ms))
+        self._apply_effects(self.machine.check_clock_jump(mono, now_ms))
         now_ms -= int((mono - planned) * 1000)
-        self._carry_out(self.machine.elapsed(now_ms))
+        self._apply_effects(self.machine.on_timer(now_ms))
         self._flush()
         self._ticking = False
         if self._unsent or self.machine.has_deadlines(now_ms + int(IDLE_TICK_S * 1000)):
@@ -122,7 +124,7 @@ class TransactionShell(StateLogShell):
 
     # Effects
 
-    def _carry_out(self, effects: list[Effect]) -> None:
+    def _apply_effects(self, effects: list[Effect]) -> None:
         for effect in effects:
             if isinstance(effect, Write):
                 self._unsent.append(effect)
@@ -130,7 +132,7 @@ class TransactionShell(StateLogShell):
                 lane, request = cast("tuple[Lane, int]", effect.token)
                 lane.reply(request, effect.message)
                 if isinstance(effect.message, m.Refused) and effect.message.reason.endswith(f"({IDS_LIMIT})"):
-                    self.limit_reports.refused(IDS_LIMIT, "new transactional ids are refused")
+                    self.limit_reports.report_refusal(IDS_LIMIT, "new transactional ids are refused")
             elif isinstance(effect, Mark):
                 self._markers.write(effect)
             else:
@@ -143,7 +145,7 @@ class TransactionShell(StateLogShell):
     def _flush(self) -> None:
         self._flushing = False
         waiting = self._unsent
-        while waiting and self.writer.has_room:
+        while waiting and self.writer.can_send_now:
             batch: list[Record] = []
             size = 0
             while waiting and size < BATCH_BYTES and len(batch) < BATCH_RECORDS:
@@ -151,4 +153,4 @@ class TransactionShell(StateLogShell):
                 batch.append(Record(key=key, value=value))
                 size += len(key) + len(value or b"")
             self.writer.write(batch, at_once=True)
-            self.writer.when_committed(partial(self._committed, self.machine.made - len(waiting)))
+            self.writer.call_when_committed(partial(self._on_records_committed, self.machine.made - len(waiting)))

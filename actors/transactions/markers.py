@@ -10,7 +10,7 @@ from functools import partial
 
 from logeion.wire.errors import InvalidProducerEpochError
 
-from ..backoff import pause_s
+from ..backoff import backoff_delay_s
 from ..component import Component
 from ..lanes.lane import LaneError, RefusedError
 from ..messages import AnyMessage, Appended, NamedPartition, WriteMarker
@@ -59,24 +59,24 @@ class Markers(Component):
         """Begin to write this transaction's markers."""
         # One more than the partitions, so that a transaction without partitions ends too.
         self._missing[mark.transactional_id] = len(mark.transaction.partitions) + 1
-        self._send_some(mark, sorted(mark.transaction.partitions, reverse=True))
-        self._count(mark)
+        self._send_next_markers(mark, sorted(mark.transaction.partitions, reverse=True))
+        self._count_marker_done(mark)
 
-    def _send_some(self, mark: Mark, unsent: list[NamedPartition]) -> None:
+    def _send_next_markers(self, mark: Mark, unsent: list[NamedPartition]) -> None:
         for _ in range(min(TOGETHER, len(unsent), WINDOW - self._unanswered[mark.transactional_id])):
-            self._send(mark, unsent.pop(), 0)
+            self._send_marker(mark, unsent.pop(), 0)
         if unsent:
-            self.after(BETWEEN_S, self._send_some, mark, unsent)
+            self.call_later(BETWEEN_S, self._send_next_markers, mark, unsent)
 
-    def _send(self, mark: Mark, partition: NamedPartition, failures: int) -> None:
+    def _send_marker(self, mark: Mark, partition: NamedPartition, failures: int) -> None:
         topics, transaction = self._topics, mark.transaction
         if not topics.known.is_set() or topics.applied < self.metadata_needed:
-            self._again(mark, partition, failures, "this node's metadata is behind")
+            self._schedule_retry(mark, partition, failures, "this node's metadata is behind")
             return
         topic = topics.image.topic(partition[0])
         state = topic.partitions.get(partition[1]) if topic is not None else None
         if state is None:
-            self._count(mark)
+            self._count_marker_done(mark)
             return
         message = WriteMarker(
             epoch=state.leader_epoch,
@@ -89,27 +89,31 @@ class Markers(Component):
             serial=mark.serial,
         )
         self._unanswered[mark.transactional_id] += not failures
-        on_reply = partial(self._replied, mark, partition, failures)
+        on_reply = partial(self._on_marker_response, mark, partition, failures)
         self._lanes.call(topics.image, state, message, on_reply, WRITE_MS / 1000 + 1.0)
 
-    def _replied(self, mark: Mark, partition: NamedPartition, failures: int, reply: AnyMessage | LaneError) -> None:
+    def _on_marker_response(
+        self, mark: Mark, partition: NamedPartition, failures: int, reply: AnyMessage | LaneError
+    ) -> None:
         self._unanswered[mark.transactional_id] -= not failures
         if isinstance(reply, Appended):
-            self._count(mark)
+            self._count_marker_done(mark)
         elif isinstance(reply, RefusedError) and reply.code == InvalidProducerEpochError.code:
             # The partition knows a later epoch of the producer, so another marker has ended the transaction there.
             log.warning("%s-%d needs no marker of %r: %s", *partition, mark.transactional_id, reply)
-            self._count(mark)
+            self._count_marker_done(mark)
         else:
-            self._again(mark, partition, failures, reply)
+            self._schedule_retry(mark, partition, failures, reply)
 
-    def _again(self, mark: Mark, partition: NamedPartition, failures: int, cause: object) -> None:
+    def _schedule_retry(self, mark: Mark, partition: NamedPartition, failures: int, cause: object) -> None:
         failures += 1
         if not failures % WARN_EVERY:
             log.warning("%s-%d still lacks the marker of %r: %s", *partition, mark.transactional_id, cause)
-        self.after(pause_s(failures, PAUSE_S, PAUSE_MAX_S, GROWTH), self._send, mark, partition, failures)
+        self.call_later(
+            backoff_delay_s(failures, PAUSE_S, PAUSE_MAX_S, GROWTH), self._send_marker, mark, partition, failures
+        )
 
-    def _count(self, mark: Mark) -> None:
+    def _count_marker_done(self, mark: Mark) -> None:
         name = mark.transactional_id
         self._missing[name] -= 1
         if not self._missing[name]:

@@ -77,10 +77,10 @@ def decode(key: bytes, value: bytes | None) -> tuple[str, Transaction] | None:
     """
     if value is None or not key.startswith(_KEY_HEAD):
         return None
-    return decode_stored(TransactionLogKey, key, KEY_VERSION, False, 2).transactional_id, _decode(value)
+    return decode_stored(TransactionLogKey, key, KEY_VERSION, False, 2).transactional_id, _decode_value(value)
 
 
-def _decode(data: bytes) -> Transaction:
+def _decode_value(data: bytes) -> Transaction:
     version = int.from_bytes(data[:2])
     if version > VALUE_VERSION:
         raise MalformedError(f"a transaction's record has the version {version}: upgrade this node")

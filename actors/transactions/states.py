@@ -46,20 +46,23 @@ class Transaction(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     version: int = 0
 
     @property
-    def granted(self) -> tuple[int, int]:
+    def next_id_and_epoch(self) -> tuple[int, int]:
         """The producer id and epoch of the next transaction."""
         return (self.producer_id, self.epoch) if self.next_id < 0 else (self.next_id, 0)
 
-    def has_had(self, producer_id: int) -> bool:
+    def knows_producer_id(self, producer_id: int) -> bool:
         """Whether a producer with this id is the present one or a fenced one, and no stranger."""
         renumbered = 0 <= producer_id == self.previous_id < LOWEST_ID <= self.producer_id
-        return renumbered or producer_id in (self.producer_id, self.granted[0])
+        return renumbered or producer_id in (self.producer_id, self.next_id_and_epoch[0])
 
-    def is_current(self, request: Request) -> bool:
+    def has_current_epoch(self, request: Request) -> bool:
         """Whether the request has the newest producer id and epoch."""
-        return (request.producer_id, request.producer_epoch) == self.granted and request.producer_epoch <= LAST_EPOCH
+        return (
+            request.producer_id,
+            request.producer_epoch,
+        ) == self.next_id_and_epoch and request.producer_epoch <= LAST_EPOCH
 
-    def is_behind(self, request: Request) -> bool:
+    def has_previous_epoch(self, request: Request) -> bool:
         """Whether the request comes from the present producer, which has not heard of its new epoch."""
         producer_id = self.producer_id if self.epoch else self.previous_id
         return request.producer_id == producer_id and request.producer_epoch == self.previous_epoch >= 0
@@ -67,36 +70,36 @@ class Transaction(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 def check_producer(known: Transaction | None, request: Request) -> Transaction:
     """The id's state, if the request comes from the id's present producer."""
-    if known is not None and known.is_current(request):
+    if known is not None and known.has_current_epoch(request):
         return known
-    if known is None or not known.has_had(request.producer_id):
+    if known is None or not known.knows_producer_id(request.producer_id):
         raise errors.InvalidProducerIdMappingError(
             f"producer {request.producer_id} does not have this transactional id"
         )
-    raise _fenced(known, request)
+    raise _producer_fenced_error(known, request)
 
 
-def _fenced(known: Transaction, request: Request) -> errors.ProducerFencedError:
+def _producer_fenced_error(known: Transaction, request: Request) -> errors.ProducerFencedError:
     return errors.ProducerFencedError(
         f"producer {request.producer_id} has epoch {request.producer_epoch}, "
         f"but the transactional id belongs to producer {known.producer_id} with epoch {known.epoch}"
     )
 
 
-def check_init(known: Transaction, request: InitProducer) -> None:
+def check_init_producer_id(known: Transaction, request: InitProducer) -> None:
     """A new producer may take the id. An old producer may take a new epoch unless it is fenced (KIP-360)."""
-    if request.producer_id >= 0 and not known.is_current(request) and not known.is_behind(request):
-        raise _fenced(known, request)
+    if request.producer_id >= 0 and not known.has_current_epoch(request) and not known.has_previous_epoch(request):
+        raise _producer_fenced_error(known, request)
 
 
-def initialised(known: Transaction | None, request: InitProducer, now_ms: int) -> Transaction:
+def init_producer_epoch(known: Transaction | None, request: InitProducer, now_ms: int) -> Transaction:
     """The id with a new epoch. ``known`` has no unfinished transaction."""
     producer_id, epoch, previous_id = request.spare_id, 0, request.producer_id
     if known is not None:
-        next_epoch = known.epoch if known.is_behind(request) else known.epoch + 1
-        if known.granted[0] < LOWEST_ID <= request.spare_id:
+        next_epoch = known.epoch if known.has_previous_epoch(request) else known.epoch + 1
+        if known.next_id_and_epoch[0] < LOWEST_ID <= request.spare_id:
             # An earlier release gave out that id, and a mirror's source may have given it out too.
-            previous_id = known.granted[0] if request.producer_id < 0 else request.producer_id
+            previous_id = known.next_id_and_epoch[0] if request.producer_id < 0 else request.producer_id
         elif next_epoch <= LAST_EPOCH:
             producer_id, epoch, previous_id = known.producer_id, next_epoch, known.previous_id
     return Transaction(
@@ -109,7 +112,7 @@ def initialised(known: Transaction | None, request: InitProducer, now_ms: int) -
     )
 
 
-def enlisted(known: Transaction, request: Enlist, now_ms: int) -> Transaction:
+def add_partitions(known: Transaction, request: Enlist, now_ms: int) -> Transaction:
     """The transaction with these partitions. The first partitions begin the transaction."""
     if known.state == ONGOING and known.partitions.issuperset(request.partitions):
         return known
@@ -124,17 +127,21 @@ def enlisted(known: Transaction, request: Enlist, now_ms: int) -> Transaction:
     )
 
 
-def ended(known: Transaction | None, request: EndTransaction, now_ms: int) -> Transaction:
+def prepare_commit_or_abort(known: Transaction | None, request: EndTransaction, now_ms: int) -> Transaction:
     """The transaction with its producer's decision."""
     bumps = request.transaction_version >= EPOCH_PER_TRANSACTION
-    if bumps and known is not None and known.state != EMPTY and known.is_behind(request):
-        _check_repeated(known, request)
+    if bumps and known is not None and known.state != EMPTY and known.has_previous_epoch(request):
+        _check_repeated_end_txn(known, request)
         # A time-out may have taken the epoch that no producer gets.
-        return known if known.epoch <= LAST_EPOCH else completed(replace(known, next_id=request.spare_id), now_ms)
+        return (
+            known
+            if known.epoch <= LAST_EPOCH
+            else complete_transaction(replace(known, next_id=request.spare_id), now_ms)
+        )
     known = check_producer(known, request)
     if known.state != ONGOING:
         if not bumps:
-            _check_repeated(known, request)
+            _check_repeated_end_txn(known, request)
             return known
         if known.state in PREPARED:
             raise errors.ConcurrentTransactionsError("the previous transaction is still ending")
@@ -150,7 +157,7 @@ def ended(known: Transaction | None, request: EndTransaction, now_ms: int) -> Tr
     return replace(decided, epoch=known.epoch + 1, previous_epoch=known.epoch, next_id=next_id)
 
 
-def _check_repeated(known: Transaction, request: EndTransaction) -> None:
+def _check_repeated_end_txn(known: Transaction, request: EndTransaction) -> None:
     """Raise unless the last transaction has ended as this request asks."""
     if known.state == EMPTY or request.commit != (known.state in COMMITTED):
         wish = "commit" if request.commit else "abort"
@@ -159,7 +166,7 @@ def _check_repeated(known: Transaction, request: EndTransaction) -> None:
         raise errors.ConcurrentTransactionsError("another request is ending this transaction")
 
 
-def fenced(known: Transaction, now_ms: int, *, may_return: bool) -> Transaction:
+def abort_and_fence(known: Transaction, now_ms: int, *, may_return: bool) -> Transaction:
     """The ongoing transaction, aborted by the coordinator. The markers have a new epoch, which stops late batches.
 
     The producer ``may_return`` unless another producer takes its place.
@@ -168,7 +175,7 @@ def fenced(known: Transaction, now_ms: int, *, may_return: bool) -> Transaction:
     return replace(known, state=PREPARE_ABORT, epoch=known.epoch + 1, previous_epoch=previous_epoch, updated_ms=now_ms)
 
 
-def completed(known: Transaction, now_ms: int) -> Transaction:
+def complete_transaction(known: Transaction, now_ms: int) -> Transaction:
     """The transaction after all its markers are committed."""
     state = COMPLETE_COMMIT if known.state in COMMITTED else COMPLETE_ABORT
     done = replace(known, state=state, partitions=frozenset(), updated_ms=now_ms)

@@ -13,7 +13,7 @@ import shutil
 import time
 from pathlib import Path
 
-from logeion.volumes import contents
+from logeion.volumes import list_non_system_entries
 from logeion.wire.errors import LogeionError
 
 from ..runtime.files import reserve
@@ -53,12 +53,12 @@ class Claim:
         self.lock, self.tree = lock, tree
         self._directory = directory
         # A removal can leave the directory itself, if the node writes a new file meanwhile.
-        self._place = _identity(directory / LOCK)
+        self._place = _device_and_inode(directory / LOCK)
 
-    def lost(self) -> StartError | None:
+    def directory_lost_error(self) -> StartError | None:
         """Why the node must end: its directory was deleted or moved, so the next start would not find what the node
         writes now. None while the directory is in its place."""
-        if _identity(self._directory / LOCK) in (None, self._place):
+        if _device_and_inode(self._directory / LOCK) in (None, self._place):
             return None
         return StartError(
             f"{self._directory} was removed or moved while the node ran",
@@ -71,7 +71,7 @@ class Claim:
         os.close(self.lock)
 
 
-def claim(directory: Path, fresh: bool, mark: str = META) -> Claim:
+def lock_data_directory(directory: Path, fresh: bool, mark: str = META) -> Claim:
     """Lock the data directory. It is created if it is missing, and gets an empty ``run/``.
 
     ``fresh``: the data is about to be erased, so it is checked that it is Logeion's, not that this user may use it.
@@ -80,11 +80,11 @@ def claim(directory: Path, fresh: bool, mark: str = META) -> Claim:
     """
     try:
         if fresh:
-            _check_ours(directory, mark)
+            _check_logeion_directory(directory, mark)
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        lock = _open(directory / LOCK)
-        tree = _open(directory / TREE_LOCK)
-        if not _lock(lock):
+        lock = _open_lock_file(directory / LOCK)
+        tree = _open_lock_file(directory / TREE_LOCK)
+        if not _try_lock(lock):
             holder = os.pread(lock, 20, 0).decode(errors="replace").strip()
             raise StartError(
                 f"{directory} is in use by another logeion command (pid {holder or 'unknown'})",
@@ -94,13 +94,13 @@ def claim(directory: Path, fresh: bool, mark: str = META) -> Claim:
             # The pid is only for the error message of a second command, so a full disk must not prevent the start.
             os.ftruncate(lock, 0)
             os.pwrite(lock, str(os.getpid()).encode(), 0)
-        _await_remains(directory, tree)
-        reserve.draw_for_start(str(directory if mark == META else directory / "node-1"))
+        _wait_for_old_processes(directory, tree)
+        reserve.release_space_for_start(str(directory if mark == META else directory / "node-1"))
         _make_run_dir(directory)
         if not fresh:
             _check_owner(directory)
     except OSError as error:
-        raise unusable(directory, error) from error
+        raise unusable_directory_error(directory, error) from error
     return Claim(directory, lock, tree)
 
 
@@ -132,13 +132,13 @@ def check_usable(directory: Path) -> bool:
             _check_owner(directory)
             # A start waits for this lock, so it does not fail while the check holds the lock.
             with open(directory / TREE_LOCK, "r+b") as tree:
-                return not _lock(tree.fileno())
+                return not _try_lock(tree.fileno())
     except OSError as error:
-        raise unusable(directory, error) from error
+        raise unusable_directory_error(directory, error) from error
     return False
 
 
-def _identity(path: Path) -> tuple[int, int] | None:
+def _device_and_inode(path: Path) -> tuple[int, int] | None:
     """The device and inode of the file that has this name now; (0, 0) for none, None if that cannot be told."""
     try:
         found = path.stat()
@@ -149,7 +149,7 @@ def _identity(path: Path) -> tuple[int, int] | None:
     return found.st_dev, found.st_ino
 
 
-def unusable(directory: Path, error: OSError) -> StartError:
+def unusable_directory_error(directory: Path, error: OSError) -> StartError:
     """Why this data directory cannot be used, and what helps."""
     path = Path(os.fsdecode(error.filename)) if error.filename else directory
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
@@ -162,8 +162,8 @@ def unusable(directory: Path, error: OSError) -> StartError:
         return StartError(f"{path}: {error.strerror}", "move that file or directory away, or name another --data")
     hint = "name a --data directory that this user can write"
     if error.errno in (errno.EACCES, errno.EPERM):
-        seen, owner = _owner(path)
-        me = _user(os.geteuid())
+        seen, owner = _nearest_path_and_owner(path)
+        me = _user_name(os.geteuid())
         if owner != me:
             if seen.is_relative_to(directory):
                 # By number, because the host of a container does not know the names of its users.
@@ -173,25 +173,27 @@ def unusable(directory: Path, error: OSError) -> StartError:
     return StartError(f"{path}: {error.strerror}", hint)
 
 
-def _owner(path: Path) -> tuple[Path, str]:
+def _nearest_path_and_owner(path: Path) -> tuple[Path, str]:
     """This path, or its nearest parent that this user can see, and the owner of that."""
     for folder in (path, *path.parents):
         with contextlib.suppress(OSError):
-            return folder, _user(folder.stat().st_uid)
+            return folder, _user_name(folder.stat().st_uid)
     return path, "nobody"
 
 
-def _user(number: int) -> str:
+def _user_name(number: int) -> str:
     try:
         return pwd.getpwuid(number).pw_name
     except KeyError:
         return f"uid {number}"
 
 
-def _check_ours(directory: Path, mark: str) -> None:
+def _check_logeion_directory(directory: Path, mark: str) -> None:
     """Refuse to erase a directory that is not Logeion's. Raises ``StartError``."""
     if directory.is_dir() and not any((directory / name).exists() for name in (META, NODES)):
-        foreign = sorted(entry.name for entry in contents(directory) if entry.name not in (LOCK, TREE_LOCK, "run"))
+        foreign = sorted(
+            entry.name for entry in list_non_system_entries(directory) if entry.name not in (LOCK, TREE_LOCK, "run")
+        )
         if foreign:
             raise StartError(
                 f"{directory} has {foreign[0]}, but no {mark}: it is not a data directory of Logeion",
@@ -211,10 +213,10 @@ def _check_owner(directory: Path) -> None:
                 raise PermissionError(errno.EACCES, f"cannot be {verb} by this user", str(entry))
 
 
-def _await_remains(directory: Path, tree: int) -> None:
+def _wait_for_old_processes(directory: Path, tree: int) -> None:
     """Wait until the last process of an earlier tree has ended. Raises ``StartError`` if that takes too long."""
     deadline = time.monotonic() + REMAINS_S
-    while not _lock(tree):
+    while not _try_lock(tree):
         if time.monotonic() > deadline:
             raise StartError(
                 f"{directory}: processes of an earlier run have not ended",
@@ -223,11 +225,11 @@ def _await_remains(directory: Path, tree: int) -> None:
         time.sleep(0.002)
 
 
-def _open(path: Path) -> int:
+def _open_lock_file(path: Path) -> int:
     return os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
 
-def _lock(descriptor: int) -> bool:
+def _try_lock(descriptor: int) -> bool:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
@@ -237,14 +239,14 @@ def _lock(descriptor: int) -> bool:
     return True
 
 
-def erase(directory: Path) -> None:
+def erase_data(directory: Path) -> None:
     """Erase the data in a directory that this command has claimed, once nothing else can stop the start.
 
     Raises ``StartError``.
     """
     try:
         # The file that marks the directory as Logeion's is erased last, so that an interrupted erasure can be repeated.
-        for entry in sorted(contents(directory), key=lambda entry: entry.name in (META, NODES)):
+        for entry in sorted(list_non_system_entries(directory), key=lambda entry: entry.name in (META, NODES)):
             if entry.name in (LOCK, TREE_LOCK, "run"):
                 continue
             if entry.is_dir() and not entry.is_symlink():
@@ -252,7 +254,7 @@ def erase(directory: Path) -> None:
             else:
                 entry.unlink()
     except OSError as error:
-        raise unusable(directory, error) from error
+        raise unusable_directory_error(directory, error) from error
 
 
 def _make_run_dir(directory: Path) -> None:
@@ -265,10 +267,10 @@ def _make_run_dir(directory: Path) -> None:
             shutil.rmtree(run_dir)
     run_dir.mkdir(mode=0o700, exist_ok=True)
     run_dir.chmod(0o700)
-    clear_run(run_dir)
+    clear_run_dir(run_dir)
 
 
-def clear_run(run_dir: Path) -> None:
+def clear_run_dir(run_dir: Path) -> None:
     """Remove the sockets, notes and scratch folders of a tree that is gone."""
     for stale in list(os.scandir(run_dir)):
         if stale.is_dir(follow_symlinks=False):

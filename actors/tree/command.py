@@ -26,9 +26,9 @@ from logeion.console import probe, tokens
 from logeion.wire.errors import ConfigError
 
 from ..kinds import KINDS
-from ..lanes.tls import flaws
+from ..lanes.tls import find_certificate_problems
 from ..messages.exit_codes import EXIT_FAILED
-from ..node.http.access import console_address, shared_token, with_token
+from ..node.http.access import configured_admin_token, console_address, url_with_token
 from ..restarts import Restarts
 from ..runtime import signals
 from ..runtime.faults import node_faults
@@ -36,23 +36,32 @@ from ..runtime.files import reserve
 from ..runtime.object_store import check_store, check_store_settings
 from ..runtime.output import stdio
 from ..runtime.output.log_format import set_up_logging
-from ..runtime.process.processes import reap
-from ..runtime.process.thespian_traps import install as install_traps
+from ..runtime.process.processes import reap_children
+from ..runtime.process.thespian_traps import install_workarounds as install_traps
 from ..runtime.process.thespian_traps import keep_open
 from ..runtime.shell import FAILURE, shell_class
 from ..runtime.specs import ActorSpec
-from ..settings.addresses import advertised
+from ..settings.addresses import advertised_host_port
 from ..settings.config import Config
 from ..settings.loading import Loaded
 from . import generation
-from .claim import Claim, StartError, check_hard_links, check_usable, claim, clear_run, erase
+from .claim import Claim, StartError, check_hard_links, check_usable, clear_run_dir, erase_data, lock_data_directory
 from .hang_detector import DISK_MAX_S
 from .image_settings import mark_directory
-from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings
+from .options import (
+    Options,
+    check_cluster,
+    check_directory_layout,
+    check_tied_fd,
+    count_nodes_in_directory,
+    load_settings,
+    require_secret_if_exposed,
+    resolve_paths,
+)
 from .ports import Ports
-from .reloading import can_reload, reload
+from .reloading import can_reload, reexec_command
 from .root import Root
-from .secured import check_listeners, doubts
+from .secured import check_listeners, security_warnings
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -81,27 +90,27 @@ def run(
 
     ``then`` gets the data directory and the details whenever a tree has become ready.
     """
-    stdio.install()
+    stdio.install_outlets()
     try:
-        check_tie(options.tied_to_fd)
-        config, directory, loaded = _checked_settings(options, defaults)
-        held = claim(directory, options.fresh)
+        check_tied_fd(options.tied_to_fd)
+        config, directory, loaded = _load_and_check_settings(options, defaults)
+        held = lock_data_directory(directory, options.fresh)
         check_hard_links(directory)
         # Imported only now, so that errors in the arguments are reported without delay.
-        from .inspection import inspect
+        from .inspection import check_directory_identity
 
         ports = Ports()
-        config = ports.settle(config, flags=not options.guarded)
+        config = ports.assign_free_ports(config, flags=not options.guarded)
         if options.ready_file is not None:
-            forget_ready(options.ready_file)
+            remove_ready_files(options.ready_file)
         if options.fresh:
-            erase(directory)
-        inspect(directory, config.node.id)
-        generation.check(directory, config.cluster.generation)
+            erase_data(directory)
+        check_directory_identity(directory, config.node.id)
+        generation.check_or_init_generation(directory, config.cluster.generation)
         if loaded.obeys_kafka:
             mark_directory(directory)
     except (ConfigError, StartError) as error:
-        return complain(error, config_file=options.config_file)
+        return report_start_error(error, config_file=options.config_file)
     set_up_logging(config.log, f"command/{config.node.id}")
     logging.getLogger("Thespian").setLevel(logging.WARNING)
     for warning in loaded.warnings:
@@ -112,9 +121,9 @@ def run(
         nonlocal announced
         if not announced:
             announced = True
-            _announce(details, took, directory, token=not options.guarded)
+            _print_ready_banner(details, took, directory, token=not options.guarded)
         if options.ready_file is not None:
-            write_ready(options.ready_file, details.pop("cluster_id"), [details])
+            write_ready_files(options.ready_file, details.pop("cluster_id"), [details])
         if then is not None:
             then(directory, details)
 
@@ -124,61 +133,63 @@ def run(
         held.release()
 
 
-def check(options: Options, defaults: Mapping[str, object]) -> int:
+def run_preflight_checks(options: Options, defaults: Mapping[str, object]) -> int:
     """Refuse what a start, the node's peers or its store would refuse. Leaves no change; returns the exit code."""
-    from .inspection import inspect
+    from .inspection import check_directory_identity
     from .peer_check import check_peers
 
     try:
-        config, directory, loaded = _checked_settings(options, defaults)
-        if found := flaws(config):
+        config, directory, loaded = _load_and_check_settings(options, defaults)
+        if found := find_certificate_problems(config):
             raise StartError(". Also, ".join(found), "replace the certificate; `logeion generate certs` makes one")
         node_runs = check_usable(directory)
-        Ports(node_runs=node_runs).check(config)
+        Ports(node_runs=node_runs).check_available(config)
         if options.ready_file is not None:
-            forget_ready(options.ready_file, only_check=True)
+            remove_ready_files(options.ready_file, only_check=True)
         if directory.exists():
-            inspect(directory, config.node.id)
-        if held_by(directory):
-            generation.check(directory, config.cluster.generation)
+            check_directory_identity(directory, config.node.id)
+        if count_nodes_in_directory(directory):
+            generation.check_or_init_generation(directory, config.cluster.generation)
         if config.tiering.on:
             check_store(config.tiering)
-        warnings = [*loaded.warnings, *doubts(config), *check_peers(config, directory, node_runs=node_runs)]
+        warnings = [*loaded.warnings, *security_warnings(config), *check_peers(config, directory, node_runs=node_runs)]
     except (ConfigError, StartError) as error:
-        return complain(error, config_file=options.config_file)
+        return report_start_error(error, config_file=options.config_file)
     for warning in warnings:
         print(f"warning: {warning}", file=sys.stderr)
     # A release that is installed only in part fails here.
-    preload(config)
+    preload_actor_modules(config)
     print(f"node {config.node.id} passes the checks")
     return 0
 
 
-def _checked_settings(options: Options, defaults: Mapping[str, object] | None) -> tuple[Config, Path, Loaded]:
+def _load_and_check_settings(options: Options, defaults: Mapping[str, object] | None) -> tuple[Config, Path, Loaded]:
     """The settings, the data directory, and what was loaded. Raises ``ConfigError`` and ``StartError``."""
-    loaded = settings(options, defaults)
-    config, directory = located(loaded.config)
+    loaded = load_settings(options, defaults)
+    config, directory = resolve_paths(loaded.config)
     if config.cluster.voters and loaded.origins["node.id"] == "default":
         raise ConfigError("node.id is not set; each node of a cluster needs its own number")
     check_listeners(config)
     check_cluster(config)
     check_store_settings(config.tiering)
-    shared_token(config)
+    configured_admin_token(config)
     if options.guarded:
-        check_guarded(config)
-    check_kind(options, directory, 1, held_by(directory))
+        require_secret_if_exposed(config)
+    check_directory_layout(options, directory, 1, count_nodes_in_directory(directory))
     return config, directory, loaded
 
 
-def complain(error: Exception, say: Callable[[str, str], int] | None = None, config_file: Path | None = None) -> int:
+def report_start_error(
+    error: Exception, say: Callable[[str, str], int] | None = None, config_file: Path | None = None
+) -> int:
     """Tell the user why nothing starts, and what to try; returns the exit code."""
     show = "logeion config show --origin" + (
         "" if config_file is None else f" --config {shlex.quote(str(config_file))}"
     )
-    return (say or say_failure)(str(error), getattr(error, "hint", f"{show} shows where each setting comes from"))
+    return (say or print_failure)(str(error), getattr(error, "hint", f"{show} shows where each setting comes from"))
 
 
-def say_failure(cause: str, hint: str) -> int:
+def print_failure(cause: str, hint: str) -> int:
     """Print the cause and a hint on standard error, as the last lines of a failed command; returns its exit code."""
     print(f"logeion: {cause}", file=sys.stderr)
     print(f"try: {hint}", file=sys.stderr)
@@ -186,8 +197,8 @@ def say_failure(cause: str, hint: str) -> int:
 
 
 def log_build() -> None:
-    build = builds.describe()
-    log.info("build: %s", "; ".join(filter(None, (build, support.advice(build)))))
+    build = builds.describe_build()
+    log.info("build: %s", "; ".join(filter(None, (build, support.build_hint(build)))))
 
 
 class Command:
@@ -204,7 +215,7 @@ class Command:
         *,
         nodes: int = 1,
         child: bool = False,
-        say: Callable[[str, str], int] = say_failure,
+        say: Callable[[str, str], int] = print_failure,
     ) -> None:
         """The command is ready once ``nodes`` nodes of the cluster are.
 
@@ -227,69 +238,69 @@ class Command:
         self._tie_closed = False
         self._held = held
         keep_open(held.tree)
-        self._wake_in, self._wake_out = host.wake_pipe()
+        self._wake_in, self._wake_out = host.open_wakeup_pipe()
 
     def run(self, *, reloads: bool = False) -> int:
         """Returns the exit code. With ``reloads``, an operator's restart runs the command line again."""
-        host.lead_tree()
+        host.become_tree_root()
         install_traps(self.config.node.id)
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            ignored = (self._child and number != signal.SIGTERM) or outlives_terminal(number)
+            ignored = (self._child and number != signal.SIGTERM) or is_ignored_sighup(number)
             signal.signal(number, signal.SIG_IGN if ignored else self._on_signal)
         signal.set_wakeup_fd(self._wake_out)
         # The node starts all the same: its other ports serve, and it reads a replaced certificate without a restart.
-        for warning in (*flaws(self.config), *doubts(self.config)):
+        for warning in (*find_certificate_problems(self.config), *security_warnings(self.config)):
             log.warning("%s", warning)
         log_build()
-        preload(self.config)
+        preload_actor_modules(self.config)
         trees = Restarts(KINDS["supervisor"].restart)
         served = False
         while True:
-            reserve.draw_for_start(str(self.directory))
-            cause = self._start()
+            reserve.release_space_for_start(str(self.directory))
+            cause = self._start_supervisor()
             if not cause:
                 cause = self._await_ready()
                 served = served or not cause
             if not cause:
                 cause = self._watch_tree(reloads)
             if cause in ("", RESTART):
-                self._drain()
+                self._hand_over_leaders()
                 self._stop_tree()
-                if not cause or self._stopped():
+                if not cause or self._should_stop():
                     # The folder stays: on a full disk, the next start could not make it again.
                     with contextlib.suppress(OSError):
-                        clear_run(self.directory / "run")
+                        clear_run_dir(self.directory / "run")
                     return 0
-                if reloads and self._held.lost() is None:
-                    reload(self._stopped)
-            self._root.kill()
+                if reloads and self._held.directory_lost_error() is None:
+                    reexec_command(self._should_stop)
+            self._root.kill_tree()
             # The other nodes may be down by now.
             self._nodes = 1
-            if self._stopped():
+            if self._should_stop():
                 return 0
-            lost = self._held.lost()
+            lost = self._held.directory_lost_error()
             if lost is not None:
-                return complain(lost, self._say)
+                return report_start_error(lost, self._say)
             if cause in (ON_PURPOSE, RESTART):
-                clear_run(self.directory / "run")
+                clear_run_dir(self.directory / "run")
                 continue
-            cause, hint = self._explained(cause)
+            cause, hint = self._read_cause_and_hint(cause)
             if not served:
                 return self._say(cause, hint)
-            pause = trees.exited(time.monotonic())
+            pause = trees.on_actor_exit(time.monotonic())
             if pause is None:
-                return self._say(f"{trees.why_given_up('the tree of processes')}; last: {cause}", hint)
+                return self._say(f"{trees.format_give_up_reason('the tree of processes')}; last: {cause}", hint)
             log.error("tree ended, starting another cause=%s", cause)
-            clear_run(self.directory / "run")
-            self._rest(pause)
+            clear_run_dir(self.directory / "run")
+            self._sleep_unless_stopped(pause)
 
     def _on_signal(self, *_: object) -> None:
         self._stop_signals += 1
 
-    def _ties(self) -> list[int]:
+    def _parent_pipe_fds(self) -> list[int]:
         return [] if self._tie is None else [self._tie]
 
-    def _stopped(self) -> bool:
+    def _should_stop(self) -> bool:
         """Whether to stop: a signal came, or the starter of this command has closed its pipe."""
         if self._tie is not None and select.select([self._tie], [], [], 0)[0]:
             self._tie, self._tie_closed = None, True
@@ -297,7 +308,7 @@ class Command:
 
     # Starting
 
-    def _start(self) -> str:
+    def _start_supervisor(self) -> str:
         """Start Thespian's admin and the Supervisor. Returns the cause if that failed, else an empty text."""
         from .supervisor import Supervisor
 
@@ -312,12 +323,12 @@ class Command:
         )
         return self._root.start(Supervisor, spec)
 
-    def _rest(self, seconds: float) -> None:
+    def _sleep_unless_stopped(self, seconds: float) -> None:
         """Wait, unless a signal comes."""
-        if seconds and not self._stopped():
-            select.select([self._wake_in, *self._ties()], [], [], seconds)
+        if seconds and not self._should_stop():
+            select.select([self._wake_in, *self._parent_pipe_fds()], [], [], seconds)
 
-    def _explained(self, cause: str) -> tuple[str, str]:
+    def _read_cause_and_hint(self, cause: str) -> tuple[str, str]:
         """The cause, with the explanation that the Supervisor or an actor left in a file, and a hint what to do."""
         hint = ""
         with contextlib.suppress(OSError):
@@ -331,15 +342,17 @@ class Command:
         an empty text."""
         asked = time.monotonic()
         deadline = asked + READY_S
-        while not self._stopped():
+        while not self._should_stop():
             try:
-                ready = _ask_ready(self.directory / "run", self._nodes, self._waits(deadline, self._stopped))
+                ready = _request_ready_state(
+                    self.directory / "run", self._nodes, self._poll_intervals(deadline, self._should_stop)
+                )
             except _Interrupted:
-                return "" if self._stopped() else self._root.ended()
+                return "" if self._should_stop() else self._root.exit_reason()
             if ready is not None:
-                self._fill_reserve()
-                probe.note_address(self.directory, console_address(self.config, ready.admin[0]))
-                self._on_ready(self._details(ready), time.monotonic() - self.began)
+                self._fill_disk_reserve_if_due()
+                probe.write_address_file(self.directory, console_address(self.config, ready.admin[0]))
+                self._on_ready(self._build_ready_details(ready), time.monotonic() - self.began)
                 return ""
             if time.monotonic() > deadline:
                 waited = time.monotonic() - asked
@@ -354,21 +367,21 @@ class Command:
                 deadline = time.monotonic() + READY_S
         return ""
 
-    def _waits(self, deadline: float, interrupted: Callable[[], bool]) -> Iterator[float]:
+    def _poll_intervals(self, deadline: float, interrupted: Callable[[], bool]) -> Iterator[float]:
         """Yield the seconds of the next wait, until the deadline; raises ``_Interrupted`` once ``interrupted`` holds or
         the tree has ended."""
         while time.monotonic() <= deadline:
-            if interrupted() or self._root.ended():
+            if interrupted() or self._root.exit_reason():
                 raise _Interrupted
             yield min(0.05, max(0.001, deadline - time.monotonic()))
 
-    def _details(self, ready: Any) -> dict[str, Any]:
+    def _build_ready_details(self, ready: Any) -> dict[str, Any]:
         return {
             "cluster_id": ready.cluster_id,
             "node": ready.node,
             "listeners": ready.listeners,
             "endpoints": {
-                listener.label: {"protocol": listener.protocol, "address": advertised(listener)}
+                listener.label: {"protocol": listener.protocol, "address": advertised_host_port(listener)}
                 for listener in self.config.listeners.all()
             },
             "admin": ready.admin,
@@ -395,52 +408,56 @@ class Command:
         from .hangs import Hangs
 
         poll = select.poll()
-        for descriptor in (*self._root.watch, self._wake_in, *self._ties()):
+        for descriptor in (*self._root.watch, self._wake_in, *self._parent_pipe_fds()):
             poll.register(descriptor, select.POLLIN)
         hung_s = self.config.node.hung_ms / 1000
         hangs = Hangs(self.directory / "run", self._root.supervisor, hung_s, poll, time.monotonic())
         orders = node_faults.Orders(self.config, self.directory / "run", poll)
         try:
             while True:
-                events = poll.poll(min(hangs.wait_ms(time.monotonic()), 1000 * reserve.FILL_S))
+                events = poll.poll(min(hangs.ms_until_next_check(time.monotonic()), 1000 * reserve.FILL_S))
                 with contextlib.suppress(BlockingIOError):
                     os.read(self._wake_in, 4096)
-                reap()
-                if self._stopped():
+                reap_children()
+                if self._should_stop():
                     return ""
-                if isinstance(outage := orders.take(), node_faults.Stop):
+                if isinstance(outage := orders.receive(), node_faults.Stop):
                     if outage.restart and reloads and not can_reload():
                         continue
                     log.info("an operator %s this node", "restarts" if outage.restart else "stops")
                     return RESTART if outage.restart else ""
                 if outage is not None:
-                    self._endure(outage)
+                    self._simulate_outage(outage)
                     if not outage.paused:
                         return ON_PURPOSE
-                cause = self._root.ended() or hangs.turn({descriptor for descriptor, _ in events}, time.monotonic())
-                if cause or self._held.lost() is not None:
+                cause = self._root.exit_reason() or hangs.check_processes(
+                    {descriptor for descriptor, _ in events}, time.monotonic()
+                )
+                if cause or self._held.directory_lost_error() is not None:
                     return cause or "the data directory is gone"
-                self._fill_reserve()
+                self._fill_disk_reserve_if_due()
         finally:
             hangs.close()
             orders.close()
 
-    def _fill_reserve(self) -> None:
+    def _fill_disk_reserve_if_due(self) -> None:
         if time.monotonic() >= self._fill_at:
             self._fill_at = time.monotonic() + reserve.FILL_S
-            reserve.fill(str(self.directory), self.config)
+            reserve.refill_reserve(str(self.directory), self.config)
 
-    def _endure(self, outage: node_faults.Outage) -> None:
+    def _simulate_outage(self, outage: node_faults.Outage) -> None:
         """Keep the tree suspended, or dead, for as long as the fault lasts."""
         if outage.paused:
-            node_faults.endure(self.config, outage, lambda: signals.freeze(os.getpid()), self._stopped)
-            signals.send(host.descendants([os.getpid()]), signal.SIGCONT)
+            node_faults.run_outage(
+                self.config, outage, lambda: signals.freeze_process_tree(os.getpid()), self._should_stop
+            )
+            signals.send_signal(host.descendants([os.getpid()]), signal.SIGCONT)
         else:
-            node_faults.endure(self.config, outage, self._root.kill, self._stopped)
+            node_faults.run_outage(self.config, outage, self._root.kill_tree, self._should_stop)
 
     # Stopping
 
-    def _drain(self) -> None:
+    def _hand_over_leaders(self) -> None:
         """Hand this node's leaders over to other nodes before it stops; not if all nodes stop together."""
         if (self._tie is None and self._child) or not self.config.cluster.voters:
             return
@@ -448,10 +465,10 @@ class Command:
         from ..messages import Drain
 
         began = time.monotonic()
-        waits = self._waits(began + DRAIN_S + 1.0, lambda: self._stop_signals > 1)
+        waits = self._poll_intervals(began + DRAIN_S + 1.0, lambda: self._stop_signals > 1)
         try:
             with BlockingLane(self.directory / "run" / "node.sock", "command") as lane:
-                lane.ask(Drain(timeout_ms=int(DRAIN_S * 1000)), waits)
+                lane.request(Drain(timeout_ms=int(DRAIN_S * 1000)), waits)
         except (OSError, EOFError, StopIteration, _Interrupted) as error:
             log.warning(
                 "the node stops before all its leaders have moved to other nodes: %s",
@@ -477,18 +494,18 @@ class Command:
         hangs = Hangs(self.directory / "run", self._root.supervisor, hung_s, poll, now, node=False)
         readable: set[int] = set()
         while self._stop_signals < 2 and now < deadline and not supervisor & readable:
-            if cause := hangs.turn(readable, now):
+            if cause := hangs.check_processes(readable, now):
                 log.warning("the stop kills the tree: %s", cause)
                 break
-            readable = {descriptor for descriptor, _ in poll.poll(hangs.wait_ms(now))}
+            readable = {descriptor for descriptor, _ in poll.poll(hangs.ms_until_next_check(now))}
             with contextlib.suppress(BlockingIOError):
                 os.read(self._wake_in, 4096)
             now = time.monotonic()
         hangs.close()
-        self._root.kill()
+        self._root.kill_tree()
 
 
-def outlives_terminal(number: int) -> bool:
+def is_ignored_sighup(number: int) -> bool:
     """Whether this is SIGHUP, the signal of a terminal's end, and ``nohup`` has had it ignored."""
     return number == signal.SIGHUP and signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
 
@@ -497,10 +514,10 @@ class _Interrupted(Exception):
     """The command must stop, or the tree has ended."""
 
 
-def preload(config: Config) -> None:
+def preload_actor_modules(config: Config) -> None:
     """Import the modules that the children run, so that all children share their memory and need not import them."""
     for kind in KINDS.values():
-        if kind.preloaded and config.runs(kind.name):
+        if kind.preloaded and config.runs_actor_kind(kind.name):
             shell_class(kind.name)
     from logeion.wire import apis
 
@@ -509,7 +526,7 @@ def preload(config: Config) -> None:
     gc.freeze()
 
 
-def _ask_ready(run_dir: Path, nodes: int, waits: Iterator[float]) -> Any:
+def _request_ready_state(run_dir: Path, nodes: int, waits: Iterator[float]) -> Any:
     """Node's ``Ready``, or None when Node could not be asked this time."""
     from ..lanes.blocking_lane import BlockingLane
     from ..messages import AwaitReady, Ready
@@ -521,13 +538,13 @@ def _ask_ready(run_dir: Path, nodes: int, waits: Iterator[float]) -> Any:
         return None
     with lane:
         try:
-            answer = lane.ask(AwaitReady(nodes=nodes), waits)
+            answer = lane.request(AwaitReady(nodes=nodes), waits)
         except (OSError, EOFError, StopIteration):
             return None
     return answer if isinstance(answer, Ready) else None
 
 
-def _announce(details: dict[str, Any], took: float, directory: Path, *, token: bool) -> None:
+def _print_ready_banner(details: dict[str, Any], took: float, directory: Path, *, token: bool) -> None:
     """Print the addresses. A service's output goes to a journal, so only ``up`` asks for the ``token``."""
     console, file = details["console"], details["token_file"]
     scheme = "https://" if details["console"].startswith("https") else "http://"
@@ -542,16 +559,16 @@ def _announce(details: dict[str, Any], took: float, directory: Path, *, token: b
         f"  Admin  {', '.join(scheme + address for address in details['admin'])}",
         *([f"  Schema registry  {details['registry']}"] if details["registry"] else []),
         f"  Data   {directory}",
-        f"  Open the console: {with_token(console, file) if token else f'{console} (the token is in {file})'}",
+        f"  Open the console: {url_with_token(console, file) if token else f'{console} (the token is in {file})'}",
     )
     print("\n".join(lines), flush=True)
 
 
-def forget_ready(ready_file: Path, *, only_check: bool = False) -> None:
+def remove_ready_files(ready_file: Path, *, only_check: bool = False) -> None:
     """Remove the ready files of an earlier run, from which a waiting test would read the wrong addresses. Raises
     ``StartError`` if no ready file can be written there."""
     try:
-        for path in () if only_check else (ready_file, _details(ready_file)):
+        for path in () if only_check else (ready_file, _details_file_path(ready_file)):
             path.unlink(missing_ok=True)
         ready_file.parent.stat()
         if not os.access(ready_file.parent, os.W_OK | os.X_OK):
@@ -562,21 +579,24 @@ def forget_ready(ready_file: Path, *, only_check: bool = False) -> None:
         ) from error
 
 
-def write_ready(ready_file: Path, cluster_id: str, nodes: list[dict[str, Any]], **more: object) -> None:
+def write_ready_files(ready_file: Path, cluster_id: str, nodes: list[dict[str, Any]], **more: object) -> None:
     """Write FILE.json with the details, then FILE with the Kafka listeners, one a line. A failure is only logged."""
     try:
-        _write(_details(ready_file), json.dumps({"cluster_id": cluster_id, **more, "nodes": nodes}, indent=1) + "\n")
-        _write(ready_file, "".join(f"{address}\n" for node in nodes for address in node["listeners"]))
+        _write_atomically(
+            _details_file_path(ready_file),
+            json.dumps({"cluster_id": cluster_id, **more, "nodes": nodes}, indent=1) + "\n",
+        )
+        _write_atomically(ready_file, "".join(f"{address}\n" for node in nodes for address in node["listeners"]))
     except OSError as error:
         log.error("the ready file cannot be written, so programs that wait for it will not continue: %s", error)
 
 
-def _details(ready_file: Path) -> Path:
+def _details_file_path(ready_file: Path) -> Path:
     """The path of the file with the details, beside the ready file."""
     return ready_file.with_name(ready_file.name + ".json")
 
 
-def _write(path: Path, text: str) -> None:
+def _write_atomically(path: Path, text: str) -> None:
     """Write the file, whole or not at all."""
     fresh = path.with_name(f".{path.name}.{os.getpid()}")
     fresh.write_text(text)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from logeion.log.disk.files import Files
 
-from .claim import META, StartError, unusable
+from .claim import META, StartError, unusable_directory_error
 
 NAME = "generation"
 
@@ -18,7 +18,7 @@ def read(directory: Path) -> int:
     except FileNotFoundError:
         return 0
     except OSError as error:
-        raise unusable(directory, error) from error
+        raise unusable_directory_error(directory, error) from error
     except ValueError as error:
         raise StartError(
             f"{directory / NAME} is damaged", "write into it the cluster.generation with which the node last ran"
@@ -33,10 +33,10 @@ def write(directory: Path, generation: int) -> None:
         files.replace_file(str(directory / NAME), b"%d\n" % generation, durable=True)
         files.sync_dir(str(directory))
     except OSError as error:
-        raise unusable(directory, error) from error
+        raise unusable_directory_error(directory, error) from error
 
 
-def check(directory: Path, wanted: int) -> None:
+def check_or_init_generation(directory: Path, wanted: int) -> None:
     """Give a new data directory this generation. Raises ``StartError`` for data of another generation."""
     found = read(directory)
     if found == wanted:

@@ -38,14 +38,14 @@ class Look(NamedTuple):
         return bool(self.states) and all(state in STOPPED for state in self.states)
 
 
-def _may_work(had: RunTime, now: float, look: Look, most_s: float) -> bool:
+def _may_be_working(had: RunTime, now: float, look: Look, most_s: float) -> bool:
     """Count this look, and return whether the process may be at work."""
-    unseen = had.unseen
-    return (had.look(now, *look, most_s=most_s) or unseen) and not look.stopped
+    unseen = had.has_no_sample
+    return (had.add_sample(now, *look, most_s=most_s) or unseen) and not look.stopped
 
 
 class HangDetector:
-    """The watch over one process. At ``due`` the process is to be asked for a sign of life, or checked by ``looked`` if
+    """The watch over one process. At ``due`` the process is to be asked for a sign of life, or checked by ``check_for_hang`` if
     it owes one."""
 
     def __init__(self, hung_s: float, now: float) -> None:
@@ -57,27 +57,27 @@ class HangDetector:
         self._had = RunTime(now)
 
     @property
-    def owed(self) -> bool:
+    def is_ping_pending(self) -> bool:
         """Whether the process was asked and has not answered."""
         return self._asked is not None
 
-    def asked(self, now: float) -> None:
+    def on_ping_sent(self, now: float) -> None:
         """The process was asked for a sign of life."""
         self._asked = self._still = now
         self._had = RunTime(now)
         self.due = now + LOOK_S
 
-    def answered(self, now: float) -> None:
+    def on_ping_response(self, now: float) -> None:
         """The process has answered, or no process could be asked: the next question is due after ``PING_S``."""
         self._asked = None
         self.due = now + PING_S
 
-    def looked(self, now: float, look: Look) -> str:
+    def check_for_hang(self, now: float, look: Look) -> str:
         """Check the process at ``due``, while it owes an answer. Returns why it must be killed, or an empty text."""
         assert self._asked is not None, "nothing is owed"
         if now - self.due > LATE_S:
-            self.asked(now)
-        if _may_work(self._had, now, look, LOOK_S + LATE_S):
+            self.on_ping_sent(now)
+        if _may_be_working(self._had, now, look, LOOK_S + LATE_S):
             self._still = now
         self.due = now + LOOK_S
         silent = f"no sign of life for {now - self._asked:.1f} s"
@@ -104,10 +104,10 @@ class Farewell:
         # Whether the process has taken longer than an idle one may.
         self.waited: bool = False
 
-    def looked(self, now: float, look: Look) -> str:
+    def check_for_hang(self, now: float, look: Look) -> str:
         """Check the process. Returns why it must be killed, or an empty text."""
         self.waited = now - self._told >= self._quiet_s
-        works = _may_work(self._had, now, look, self._quiet_s)
+        works = _may_be_working(self._had, now, look, self._quiet_s)
         if DISK in look.states:
             self._still = now
             return (

@@ -17,7 +17,7 @@ import msgspec
 
 from logeion import host
 
-from ..lanes.lane import ANSWER, measure, pack, socket_path, unpack
+from ..lanes.lane import ANSWER, pack, parse_frame_size, socket_path, unpack
 from ..lanes.stream import FrameError
 from ..messages import Hello, Ping, Pong
 from ..runtime.process.supervisor_lane import LIFE
@@ -44,13 +44,13 @@ class Line:
         """The descriptor that is readable when there is an answer; -1 while there is no connection."""
         return -1 if self._sock is None else self._sock.fileno()
 
-    def ask(self) -> bool:
+    def send_ping(self) -> bool:
         """Ask for a sign of life. Returns False if no process can be asked."""
         try:
             if self._sock is None:
                 self._dial()
             assert self._sock is not None
-            self._sock.sendall(self._question())
+            self._sock.sendall(self._ping_bytes())
         except OSError:
             self.close()
             return False
@@ -60,19 +60,19 @@ class Line:
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._sock = sock
         sock.setblocking(False)
-        with host.short_name(self._path) as name:
+        with host.short_socket_path(self._path) as name:
             sock.connect(name)
         self.pid = host.peer_pid(sock)
         self._poll.register(sock, select.POLLIN)
-        sock.sendall(self._greeting())
+        sock.sendall(self._handshake_bytes())
 
-    def answered(self) -> bool | None:
+    def read_pong(self) -> bool | None:
         """Whether what can be read now is an answer; None if the connection has ended."""
         assert self._sock is not None
         try:
             data = self._sock.recv(65536)
             if data:
-                return self._heard(data)
+                return self._parse_pong(data)
         except BlockingIOError:
             return False
         except (OSError, FrameError, msgspec.DecodeError) as error:
@@ -81,20 +81,20 @@ class Line:
         return None
 
     def close(self) -> None:
-        """Close the connection; ``ask`` dials a new one."""
+        """Close the connection; ``send_ping`` dials a new one."""
         if self._sock is not None:
             with contextlib.suppress(KeyError):
                 self._poll.unregister(self._sock)
             self._sock.close()
         self._sock, self.pid = None, 0
 
-    def _greeting(self) -> bytes:
+    def _handshake_bytes(self) -> bytes:
         return b""
 
-    def _question(self) -> bytes:
+    def _ping_bytes(self) -> bytes:
         return b"?"
 
-    def _heard(self, data: bytes) -> bool:
+    def _parse_pong(self, data: bytes) -> bool:
         return True
 
 
@@ -103,18 +103,18 @@ class NodeLine(Line):
 
     _data = b""
 
-    def _greeting(self) -> bytes:
+    def _handshake_bytes(self) -> bytes:
         self._data = b""
-        return _frame(0, Hello(actor="watch", kind="command", node=0, pid=os.getpid()))
+        return _encode_frame(0, Hello(actor="watch", kind="command", node=0, pid=os.getpid()))
 
-    def _question(self) -> bytes:
-        return _frame(1, Ping())
+    def _ping_bytes(self) -> bytes:
+        return _encode_frame(1, Ping())
 
-    def _heard(self, data: bytes) -> bool:
+    def _parse_pong(self, data: bytes) -> bool:
         self._data += data
         found = False
         while len(self._data) >= 8:
-            size = measure(memoryview(self._data))
+            size = parse_frame_size(memoryview(self._data))
             if size > FRAME_MAX:
                 raise FrameError(f"a frame of {size} bytes")
             if len(self._data) < size:
@@ -153,8 +153,8 @@ class Hangs:
         if hung_s and node:
             self._watched.append((name, NodeLine(socket_path(run_dir, name), poll), HangDetector(hung_s, now)))
 
-    def wait_ms(self, now: float) -> int:
-        """The milliseconds until ``turn`` has something to do."""
+    def ms_until_next_check(self, now: float) -> int:
+        """The milliseconds until ``check_processes`` has something to do."""
         due = min((hang_detector.due for _, _, hang_detector in self._watched), default=now + NEVER_S)
         return max(0, int(1000 * (due - now)) + 1)
 
@@ -163,7 +163,7 @@ class Hangs:
         for _, line, _ in self._watched:
             line.close()
 
-    def turn(self, readable: set[int], now: float) -> str:
+    def check_processes(self, readable: set[int], now: float) -> str:
         """Read answers, ask for signs of life, and check the processes that owe one. Returns why the whole tree must
         end, or an empty text.
 
@@ -172,36 +172,36 @@ class Hangs:
         """
         for name, line, hang_detector in self._watched:
             if line.descriptor in readable:
-                answered = line.answered()
+                answered = line.read_pong()
                 if answered or answered is None:
-                    hang_detector.answered(now)
+                    hang_detector.on_ping_response(now)
             if hang_detector.due > now:
                 continue
-            if not hang_detector.owed:
-                hang_detector.asked(now) if line.ask() else hang_detector.answered(now)
+            if not hang_detector.is_ping_pending:
+                hang_detector.on_ping_sent(now) if line.send_ping() else hang_detector.on_ping_response(now)
                 continue
             pid = self._supervisor if name == "supervisor" else line.pid
-            cause = hang_detector.looked(now, look(pid))
+            cause = hang_detector.check_for_hang(now, read_process_state(pid))
             if not cause:
                 continue
             if name == "supervisor" or not pid:
                 return f"the {name} hangs, {cause}"
-            hang_detector.answered(now)
+            hang_detector.on_ping_response(now)
             line.close()
-            self._kill(name, pid, cause)
+            self._kill_hung_node(name, pid, cause)
         return ""
 
-    def _kill(self, name: str, pid: int, cause: str) -> None:
+    def _kill_hung_node(self, name: str, pid: int, cause: str) -> None:
         """Kill a Node that hangs, but only a child of the Supervisor: another process may have this pid by now."""
         if host.kill_child(pid, self._supervisor):
             log.error("%s hangs and is killed pid=%d cause=%s", name, pid, cause)
 
 
-def look(pid: int) -> Look:
+def read_process_state(pid: int) -> Look:
     """The state of a process now; empty if the process is gone."""
     return Look(*host.activity(pid))
 
 
-def _frame(number: int, message: Hello | Ping) -> bytes:
+def _encode_frame(number: int, message: Hello | Ping) -> bytes:
     # A frame without a payload is one piece.
     return b"".join(part for part in pack(number, message, ())[0] if isinstance(part, bytes))

@@ -25,15 +25,15 @@ def choose_directory(named: str, volume: str) -> tuple[str, str]:
         return named, ""
     if os.path.exists(os.path.join(volume, META)):
         return volume, "that directory holds a node's data: stop the node, and move all its files"
-    if _holds_node(named):
+    if _has_node_data(named):
         return named, ""
     chosen, reason = named, ""
     subfolder = os.path.join(named, SUBFOLDER)
-    if _holds_node(subfolder):
+    if _has_node_data(subfolder):
         return subfolder, "that folder holds a node's data"
     if os.path.exists(os.path.join(named, META)):
         chosen, reason = subfolder, f"{named} has Kafka's files"
-    if obstacle := _find_obstacle(chosen):
+    if obstacle := _unwritable_reason(chosen):
         return volume, f"{obstacle}. The next container may start without data"
     return chosen, reason
 
@@ -44,10 +44,10 @@ def choose_default_directory(environment: Mapping[str, str], volume: str, *, is_
         return volume
     named, mounts = read_log_dirs(environment), _find_kafka_mounts(environment, volume)
     for directory in mounts:
-        if _holds_node(subfolder := os.path.join(directory, SUBFOLDER)):
+        if _has_node_data(subfolder := os.path.join(directory, SUBFOLDER)):
             return subfolder
     for directory in named or KAFKA_DIRS:
-        if is_alone and directory in mounts and not _find_obstacle(subfolder := os.path.join(directory, SUBFOLDER)):
+        if is_alone and directory in mounts and not _unwritable_reason(subfolder := os.path.join(directory, SUBFOLDER)):
             return subfolder
     return volume
 
@@ -57,7 +57,7 @@ def list_unused_volumes(environment: Mapping[str, str], volume: str, used: str) 
     warnings: dict[str, str] = {}
     for directory, mount in _find_kafka_mounts(environment, volume).items():
         if not _is_within(used, mount):
-            cause = f", and {obstacle}" if (obstacle := _find_obstacle(directory)) else ""
+            cause = f", and {obstacle}" if (obstacle := _unwritable_reason(directory)) else ""
             warnings[mount] = (
                 f"Kafka's volume at {mount} is not used{cause}: the data is in {used}. Keep that directory in a named "
                 "volume, or the next container may start without data"
@@ -70,7 +70,7 @@ def is_in_volume(directory: str, volume: str) -> bool:
     return _is_within(directory, volume) or _find_mount(directory) is not None
 
 
-def _find_obstacle(directory: str) -> str:
+def _unwritable_reason(directory: str) -> str:
     """Why this user cannot create or write the directory. Empty if it can."""
     path = Path(directory).absolute()
     nearest = next(parent for parent in (path, *path.parents) if os.path.lexists(parent))
@@ -80,7 +80,7 @@ def _find_obstacle(directory: str) -> str:
     return f"uid {os.geteuid()} cannot write {nearest}" + (" or see whether it holds data" if is_closed else "")
 
 
-def _holds_node(directory: str) -> bool:
+def _has_node_data(directory: str) -> bool:
     """Whether there is a sign of a node's data. No empty directory may then take this one's place."""
     path = Path(directory)
     try:

@@ -28,7 +28,7 @@ from ..settings.kafka_variables import (
     read_topic_defaults,
 )
 from ..settings.loading import Loaded, load
-from .claim import META, unusable
+from .claim import META, unusable_directory_error
 from .image_directory import choose_default_directory, choose_directory, is_in_volume, list_unused_volumes
 from .secured import check_listeners
 
@@ -64,7 +64,7 @@ def load_with_image(
     warnings = []
     if image_command and _BIND in environment:
         try:
-            _check_addresses(load(environment={_BIND: environment[_BIND]}).config.listeners.bind)
+            _check_can_bind(load(environment={_BIND: environment[_BIND]}).config.listeners.bind)
         except ConfigError as error:
             warnings.append(f"{_BIND} has no effect, so the node may listen on all its addresses: {error}")
             environment = {name: text for name, text in environment.items() if name != _BIND}
@@ -99,11 +99,11 @@ def mark_directory(directory: Path) -> None:
             (directory / MARK).touch()
             Files().sync_dir(str(directory))
     except OSError as error:
-        raise unusable(directory, error) from error
+        raise unusable_directory_error(directory, error) from error
 
 
 def _apply_kafka_variables(loaded: Loaded, environment: Mapping[str, str], tries_ports: bool) -> Loaded:
-    directory, ignored = Path(loaded.config.node.data_dir), hints.ignored_variables(environment)
+    directory, ignored = Path(loaded.config.node.data_dir), hints.ignored_variable_warnings(environment)
     if os.path.exists(directory / META) and not os.path.exists(directory / MARK):
         if ignored:
             loaded.warnings.append(
@@ -127,7 +127,7 @@ def _apply_kafka_variables(loaded: Loaded, environment: Mapping[str, str], tries
     if directory.parent in map(Path, read_log_dirs(environment)):
         read += LOG_DIR_VARIABLES
     rest = {name: text for name, text in environment.items() if name not in (*read, *names)}
-    return replace(loaded, warnings=warnings + hints.ignored_variables(rest), obeys_kafka=True)
+    return replace(loaded, warnings=warnings + hints.ignored_variable_warnings(rest), obeys_kafka=True)
 
 
 def _apply_topic_defaults(loaded: Loaded, theirs: Loaded) -> Loaded:
@@ -164,7 +164,7 @@ def _apply_listeners(loaded: Loaded, environment: Mapping[str, str], tries_ports
             raise ConfigError(f"port {listener.port} is needed twice")
         taken.add(listener.port)
         # The node needs its own port in any case, and the start reports if that is taken.
-        _check_addresses(listener.bind, listener.port if tries_ports and listener.port != own.port else 0)
+        _check_can_bind(listener.bind, listener.port if tries_ports and listener.port != own.port else 0)
     values = {key: getattr(first, key) for key in ("name", "bind", "port", "advertise")}
     loaded = _fill_section(loaded, "listeners", values | {"more": [each for each in listeners if each is not first]})
     check_listeners(loaded.config)
@@ -182,6 +182,6 @@ def _is_set(loaded: Loaded, setting: str) -> bool:
     return loaded.origins[setting] != "default"
 
 
-def _check_addresses(addresses: list[str], port: int = 0) -> None:
+def _check_can_bind(addresses: list[str], port: int = 0) -> None:
     for sock in bind(addresses, port, setting="address"):
         sock.close()

@@ -13,15 +13,15 @@ from pathlib import Path
 from logeion.log.formats.names import LOG
 from logeion.wire.errors import LogeionError, StorageError
 
-from ..controller.entries import entries_in, from_file, read_records, unpack_records
+from ..controller.entries import decode_snapshot_file, iter_entries, read_records, unpack_records
 from ..controller.storage import DIRECTORY
 from ..metadata.image import BrokerRegistered, ClusterCreated, MetadataRecord
-from ..node.disk.directories import partitions
+from ..node.disk.directories import list_partition_dirs
 from ..storage import identity
 from .claim import StartError
 
 
-def inspect(data_dir: Path, node: int) -> None:
+def check_directory_identity(data_dir: Path, node: int) -> None:
     """Raises ``ConfigError`` for another node's data, ``StartError`` for an identity that is damaged or missing."""
     path = data_dir / identity.NAME
     try:
@@ -30,22 +30,22 @@ def inspect(data_dir: Path, node: int) -> None:
         cause = f"{path} is missing, though {data_dir} holds the data of a node"
     except StorageError as error:
         cause = str(error)
-    known = registered(data_dir, node)
-    if known is None and not path.exists() and not partitions(data_dir):
+    known = last_registered_identity(data_dir, node)
+    if known is None and not path.exists() and not list_partition_dirs(data_dir):
         return
     hint = f"restore {path} from a backup, or name another --data (in a cluster, its other nodes then send the data)"
     if known is not None:
-        lines = " ".join(identity.text(known).split())
+        lines = " ".join(identity.format_properties(known).split())
         hint = f"restore {path}; from what the metadata log says: printf '%s\\n' {lines} > {shlex.quote(str(path))}"
     raise StartError(cause, hint)
 
 
-def registered(data_dir: Path, node: int) -> identity.Identity | None:
+def last_registered_identity(data_dir: Path, node: int) -> identity.Identity | None:
     """The identity with which this node registered last, by this directory's copy of the metadata log; None if that
     does not tell or cannot be read."""
     cluster_id = directory_id = ""
     try:
-        for record in _records(data_dir / DIRECTORY):
+        for record in _read_metadata_records(data_dir / DIRECTORY):
             if isinstance(record, ClusterCreated):
                 cluster_id = record.cluster_id
             elif isinstance(record, BrokerRegistered) and record.node == node:
@@ -55,12 +55,12 @@ def registered(data_dir: Path, node: int) -> identity.Identity | None:
     return identity.Identity(node=node, directory_id=directory_id, cluster_id=cluster_id) if directory_id else None
 
 
-def _records(directory: Path) -> list[MetadataRecord]:
+def _read_metadata_records(directory: Path) -> list[MetadataRecord]:
     """All records of the metadata log in this directory: those of the snapshots, then those of the log."""
     records: list[MetadataRecord] = []
     for path in sorted(directory.glob("*.checkpoint")):
-        records += read_records(from_file(path.read_bytes())[1])
+        records += read_records(decode_snapshot_file(path.read_bytes())[1])
     for path in sorted(directory.glob("*" + LOG)):
-        for entry in entries_in(path.read_bytes()):
+        for entry in iter_entries(path.read_bytes()):
             records += unpack_records(entry.data)
     return records

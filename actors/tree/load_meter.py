@@ -38,18 +38,18 @@ class LoadMeter(Component):
         super().__init__(loop)
         self._residents = residents
         self._tell, self._run = tell, run
-        self._begin(was_busy=False)
+        self._start_period(was_busy=False)
 
-    def _begin(self, *, was_busy: bool) -> None:
-        self.after(PERIOD_S, self._measure, self.loop.time(), time.process_time(), was_busy)
+    def _start_period(self, *, was_busy: bool) -> None:
+        self.call_later(PERIOD_S, self._measure, self.loop.time(), time.process_time(), was_busy)
 
     def _measure(self, began: float, cpu_s: float, was_busy: bool) -> None:
         load = (time.process_time() - cpu_s) / (self.loop.time() - began)
-        self._begin(was_busy=load >= IDLE)
+        self._start_period(was_busy=load >= IDLE)
         if load >= IDLE:
-            self._run(self._visit(load, was_busy))
+            self._run(self._report_busiest_leaders(load, was_busy))
 
-    def _visit(self, load: float, was_busy: bool) -> Steps[None]:
+    def _report_busiest_leaders(self, load: float, was_busy: bool) -> Steps[None]:
         total = 0.0
         busiest: list[tuple[float, str]] = []
         for resident in list(self._residents.values()):

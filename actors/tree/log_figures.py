@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
-from logeion.log.reading.lookup import find_timestamp
+from logeion.log.reading.lookup import timestamp_at_offset
 from logeion.log.reading.records_end import MayRead
 from logeion.wire.errors import StorageError
 
@@ -15,7 +15,7 @@ from ..coordinator.index_actor import IndexShell
 from ..messages import DescribeLogs, LogEnds, LogsDescribed
 from ..partition.actor import PartitionShell
 from ..rules.topic_names import INTERNAL_TOPICS
-from ..runtime.process.usage import usage
+from ..runtime.process.usage import process_usage
 from ..runtime.resident import Resident
 from ..storage.room import Room
 from ..storage.shell import LogShell
@@ -26,22 +26,24 @@ SEARCH_S = 0.01
 NAMED_MAX = 10
 
 
-def described(
+def describe_logs(
     residents: Collection[Resident], asked: DescribeLogs, may_read: MayRead = lambda *_: True
 ) -> LogsDescribed:
     """The figures of the open logs. They are only read, so a paused actor has figures too."""
     if asked.warnings:
-        return LogsDescribed(logs=[], warnings=_collect_warnings(residents), disk_full=_check_room(residents)[0])
+        return LogsDescribed(logs=[], warnings=_collect_warnings(residents), disk_full=_check_disk_space(residents)[0])
     if asked.clients:
-        disk_full, exhausted = _check_room(residents)
-        return LogsDescribed(logs=[], able=[] if exhausted else list(_able(residents, disk_full)), disk_full=disk_full)
+        disk_full, exhausted = _check_disk_space(residents)
+        return LogsDescribed(
+            logs=[], able=[] if exhausted else list(_writable_partitions(residents, disk_full)), disk_full=disk_full
+        )
     if asked.times_of:
         return LogsDescribed(logs=[], timestamps=list(_find_timestamps(residents, asked.times_of)))
     if asked.topics is not None:
         topics = set(asked.topics)
-        residents = [resident for resident, shell in _leaders(residents) if shell.spec.topic_id in topics]
+        residents = [resident for resident, shell in _serving_leaders(residents) if shell.spec.topic_id in topics]
     if not asked.own:
-        _search(residents, may_read)
+        _run_background_searches(residents, may_read)
     logs, closed = [], []
     for resident in residents:
         shell = resident.shell
@@ -57,27 +59,27 @@ def described(
         end = log.high_watermark
         # During a disk job only plain attributes of the log may be read.
         held_back = end - log.last_stable_offset if leads and not resident.loop.suspended else 0
-        idle_ms = shell.serving.described().transaction_idle_ms if held_back else 0
+        idle_ms = shell.serving.describe_log().transaction_idle_ms if held_back else 0
         trailing = end - shell.serving.records_end.offset if leads else 0
         ends = LogEnds(spec.topic_id, spec.partition, log.start_offset, end, log.size, held_back, idle_ms, trailing)
         if held_back:
-            markers = end - held_back - shell.serving.records_end.below_open.offset
+            markers = end - held_back - shell.serving.records_end.read_committed_search.offset
             ends = replace(ends, open_producer=log.producers.first_open_producer, stable_trailing=markers)
         logs.append(ends)
-    return LogsDescribed(logs=logs, closed=closed, usage=usage() if asked.own else None)
+    return LogsDescribed(logs=logs, closed=closed, usage=process_usage() if asked.own else None)
 
 
-def _leaders(residents: Collection[Resident]) -> Iterator[tuple[Resident, PartitionShell]]:
+def _serving_leaders(residents: Collection[Resident]) -> Iterator[tuple[Resident, PartitionShell]]:
     for resident in residents:
         if isinstance(shell := resident.shell, PartitionShell) and shell.serves and not resident.ending:
             yield resident, shell
 
 
-def _check_room(residents: Collection[Resident]) -> tuple[bool, bool]:
+def _check_disk_space(residents: Collection[Resident]) -> tuple[bool, bool]:
     """Whether producers are refused, and whether internal topics are. All logs share a disk, so it is measured once."""
-    for resident, shell in _leaders(residents):
-        room = Room(resident.system, shell.spec.data_dir).measure()
-        return room.is_short, room.is_exhausted
+    for resident, shell in _serving_leaders(residents):
+        room = Room(resident.system, shell.spec.data_dir).measure_free_space()
+        return room.is_low_on_space, room.is_exhausted
     return False, False
 
 
@@ -85,13 +87,13 @@ def _find_timestamps(
     residents: Collection[Resident], places: list[tuple[str, int, int]]
 ) -> Iterator[tuple[tuple[str, int, int], int]]:
     """The timestamps at these offsets, as far as ``SEARCH_S`` allows."""
-    shells = (shell for resident, shell in _leaders(residents) if not resident.loop.suspended)
+    shells = (shell for resident, shell in _serving_leaders(residents) if not resident.loop.suspended)
     logs = {(shell.spec.topic_id, shell.spec.partition): shell.serving.log for shell in shells if shell.serving}
     deadline = time.monotonic() + SEARCH_S
     for place in places:
         if (log := logs.get(place[:2])) is not None:
             try:
-                yield place, find_timestamp(log, place[2])
+                yield place, timestamp_at_offset(log, place[2])
             except StorageError:
                 yield place, -1  # readers and the scrubber report damage
             if time.monotonic() > deadline:
@@ -101,19 +103,19 @@ def _find_timestamps(
 def _collect_warnings(residents: Collection[Resident]) -> list[str]:
     """The warnings of leaders' retention, of compaction and of group indexes. A log at rest has its last check's."""
     stalls = []
-    for resident, shell in _leaders(residents):
+    for resident, shell in _serving_leaders(residents):
         if (serving := shell.serving) is not None:
-            if not resident.loop.suspended and not serving.log.resting:
-                serving.upkeep.check_stall()
+            if not resident.loop.suspended and not serving.log.is_suspended:
+                serving.upkeep.check_retention_stall()
             if serving.upkeep.stall:
                 stalls.append(serving.upkeep.stall)
     if len(stalls) > NAMED_MAX:
         stalls[NAMED_MAX:] = [f"future timestamps stall the retention of more partitions: {len(stalls) - NAMED_MAX:,}"]
     surveys = (resident.shell.index.survey for resident in residents if isinstance(resident.shell, IndexShell))
-    return stalls + _collect_backlogs(residents) + [survey.warning for survey in surveys if survey.warning]
+    return stalls + _compaction_backlog_warnings(residents) + [survey.warning for survey in surveys if survey.warning]
 
 
-def _collect_backlogs(residents: Collection[Resident]) -> list[str]:
+def _compaction_backlog_warnings(residents: Collection[Resident]) -> list[str]:
     """The compactions that cannot keep up. Each replica compacts its own log, so followers count too."""
     shells = (resident.shell for resident in residents if not resident.ending)
     services = (shell.serving for shell in shells if isinstance(shell, LogShell) and shell.serves)
@@ -123,23 +125,31 @@ def _collect_backlogs(residents: Collection[Resident]) -> list[str]:
     return found
 
 
-def _able(residents: Collection[Resident], only_internal: bool) -> Iterator[tuple[str, int]]:
+def _writable_partitions(residents: Collection[Resident], only_internal: bool) -> Iterator[tuple[str, int]]:
     """The partitions whose leaders could take records, if the disk has room."""
-    for resident, shell in _leaders(residents):
+    for resident, shell in _serving_leaders(residents):
         spec = shell.spec
         hangs = shell.serving is not None and (shell.serving.syncer.overdue or shell.serving.upkeep.jobs.overdue)
-        if not hangs and not resident.loop.work().paused and (not only_internal or spec.topic in INTERNAL_TOPICS):
+        if (
+            not hangs
+            and not resident.loop.work_metrics().paused
+            and (not only_internal or spec.topic in INTERNAL_TOPICS)
+        ):
             yield spec.topic_id, spec.partition
 
 
-def _search(residents: Collection[Resident], may_read: MayRead) -> None:
-    shells = (shell for resident, shell in _leaders(residents) if not resident.loop.suspended)
+def _run_background_searches(residents: Collection[Resident], may_read: MayRead) -> None:
+    shells = (shell for resident, shell in _serving_leaders(residents) if not resident.loop.suspended)
     leaders = [shell.serving for shell in shells if shell.serving]
     ends = [leader.records_end for leader in leaders]
-    ends += (leader.records_end.below_open for leader in leaders if leader.log.producers.first_open() is not None)
+    ends += (
+        leader.records_end.read_committed_search
+        for leader in leaders
+        if leader.log.producers.first_open_txn_offset() is not None
+    )
     due = sorted((end for end in ends if not end.is_exact), key=lambda shell: shell.searched_at)
     began = time.monotonic()
     for searched in due:
-        searched.search(began, may_read)
+        searched.search_backwards(began, may_read)
         if time.monotonic() > began + SEARCH_S:
             return

@@ -9,22 +9,22 @@ from pathlib import Path
 
 import msgspec
 
-from logeion.addresses import canonical, is_host, is_loopback
+from logeion.addresses import canonical_host, is_host, is_loopback
 from logeion.wire.errors import ConfigError
 
-from ..settings.addresses import is_any
+from ..settings.addresses import is_wildcard_host
 from ..settings.config import Config
 from ..settings.loading import Loaded
-from .claim import META, NODES, StartError, unusable
+from .claim import META, NODES, StartError, unusable_directory_error
 from .image_settings import load_with_image
-from .secured import check_hosts
+from .secured import check_cluster_auth
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
     """The flags of a command; None for a flag that was not given.
 
     ``tied_to_fd`` is an inherited pipe: its end of file tells the command to stop. ``guarded``: other hosts may reach
-    this node only if it has a secret (``check_guarded``).
+    this node only if it has a secret (``require_secret_if_exposed``).
     """
 
     port: int | None = None
@@ -41,7 +41,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     config_file: Path | None = None
     guarded: bool = False
 
-    def command(self, nodes: int = 1, *, fresh: bool = False, data: Path | None = None) -> str:
+    def format_command_line(self, nodes: int = 1, *, fresh: bool = False, data: Path | None = None) -> str:
         """The command line that runs ``nodes`` nodes with these flags, for the hint of an error."""
         words = ["logeion", "serve" if self.guarded else "up"]
         given = (
@@ -64,7 +64,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         return shlex.join([*words, "--fresh"] if fresh else words)
 
 
-def flags(options: Options) -> dict[str, object]:
+def settings_from_flags(options: Options) -> dict[str, object]:
     """The settings that flags can set, with the flags' values."""
     return {
         "listeners.port": options.port,
@@ -76,7 +76,7 @@ def flags(options: Options) -> dict[str, object]:
     }
 
 
-def settings(options: Options, defaults: Mapping[str, object] | None = None, nodes: int = 1) -> Loaded:
+def load_settings(options: Options, defaults: Mapping[str, object] | None = None, nodes: int = 1) -> Loaded:
     """The settings in force with these flags, this process's environment and the file. Raises ``StartError``."""
     defaults = {"chaos.enabled": not options.guarded, **(defaults or {})}
     if options.default_advertise:
@@ -85,7 +85,7 @@ def settings(options: Options, defaults: Mapping[str, object] | None = None, nod
         return load_with_image(
             options.config_file,
             os.environ,
-            flags(options),
+            settings_from_flags(options),
             defaults,
             image_command=options.image_command,
             opens_listener=not options.guarded,
@@ -96,7 +96,7 @@ def settings(options: Options, defaults: Mapping[str, object] | None = None, nod
         raise StartError(str(error), "correct this error; `logeion config show` then lists all settings") from error
 
 
-def check_tie(descriptor: int | None) -> None:
+def check_tied_fd(descriptor: int | None) -> None:
     """Raises ``StartError`` if this is not an open descriptor."""
     try:
         if descriptor is not None:
@@ -107,7 +107,7 @@ def check_tie(descriptor: int | None) -> None:
         ) from error
 
 
-def held_by(directory: Path) -> int:
+def count_nodes_in_directory(directory: Path) -> int:
     """The number of nodes whose data the directory holds. Raises ``StartError`` if it cannot be read."""
     try:
         if (directory / META).exists():
@@ -115,10 +115,10 @@ def held_by(directory: Path) -> int:
         # The content of NODES is checked later, when it is needed.
         return max(2, sum(1 for _ in directory.glob("node-*"))) if (directory / NODES).exists() else 0
     except OSError as error:
-        raise unusable(directory, error) from error
+        raise unusable_directory_error(directory, error) from error
 
 
-def check_kind(options: Options, directory: Path, nodes: int, there: int) -> None:
+def check_directory_layout(options: Options, directory: Path, nodes: int, there: int) -> None:
     """Refuse to run one node on the data of several, or several on the data of one.
 
     ``there`` is the number of nodes whose data the directory holds. Raises ``StartError`` with commands that would
@@ -131,12 +131,12 @@ def check_kind(options: Options, directory: Path, nodes: int, there: int) -> Non
     beside = Path(f"{options.data or directory.name}-{nodes}")
     raise StartError(
         f"{directory} holds the data of {'a single node' if there == 1 else f'{there} nodes'}",
-        f"{options.command(nodes, data=beside)} (a new {'node' if nodes == 1 else 'cluster'} beside it), "
-        f"{options.command(there)} (the existing data), or {options.command(nodes, fresh=True)} (erases the data)",
+        f"{options.format_command_line(nodes, data=beside)} (a new {'node' if nodes == 1 else 'cluster'} beside it), "
+        f"{options.format_command_line(there)} (the existing data), or {options.format_command_line(nodes, fresh=True)} (erases the data)",
     )
 
 
-def located(config: Config) -> tuple[Config, Path]:
+def resolve_paths(config: Config) -> tuple[Config, Path]:
     """The configuration with absolute paths, and the data directory. The actors may run in another directory."""
     directory = Path(config.node.data_dir).absolute()
     whole = msgspec.to_builtins(config)
@@ -146,7 +146,7 @@ def located(config: Config) -> tuple[Config, Path]:
     return msgspec.convert(whole, Config), directory
 
 
-def check_guarded(config: Config) -> None:
+def require_secret_if_exposed(config: Config) -> None:
     """Refuse a node without a secret if other hosts can reach one of its listeners. Raises ``StartError``.
 
     This is for the nodes of a cluster of hosts, where a missing secret is a mistake. The nodes of ``up`` are all on one
@@ -184,15 +184,15 @@ def check_cluster(config: Config) -> None:
                 'is empty: list all voters, for example voters = ["1@10.0.0.1:9645", "2@10.0.0.2:9645", …]'
             )
         return
-    check_hosts(config)
+    check_cluster_auth(config)
     voters = list(config.voters().values())
-    if len({(canonical(host), port) for host, port in voters}) < len(voters):
+    if len({(canonical_host(host), port) for host, port in voters}) < len(voters):
         raise ConfigError("cluster.voters has one address twice, in two spellings")
     for host, _ in (*voters, config.cluster_address()):
-        if not (is_host(host) or is_any(host)):
+        if not (is_host(host) or is_wildcard_host(host)):
             raise ConfigError(f"{host!r} in cluster.voters or cluster.advertise is no host's name or address")
     host, port = config.cluster_address()
-    if is_any(host):
+    if is_wildcard_host(host):
         raise ConfigError(
             f"cluster.bind is {cluster.bind}, every address of this host; set cluster.advertise to the address that "
             "other hosts connect to"
@@ -205,13 +205,13 @@ def check_cluster(config: Config) -> None:
         raise ConfigError(
             f"cluster.voters says that this node's cluster port is {port}, but cluster.port is {cluster.port}"
         )
-    if any(map(is_any, config.listeners.bind)) and not config.listeners.advertise:
+    if any(map(is_wildcard_host, config.listeners.bind)) and not config.listeners.advertise:
         raise ConfigError(
             f"listeners.bind is {', '.join(config.listeners.bind)}, every address of this host; set "
             "listeners.advertise (--advertise) to the address that clients connect to"
         )
     for listener in config.listeners.more:
-        if any(map(is_any, listener.bind)) and not listener.advertise:
+        if any(map(is_wildcard_host, listener.bind)) and not listener.advertise:
             raise ConfigError(
                 f"the listener {listener.label} binds every address of this host; set its advertise to the address "
                 "that clients connect to"

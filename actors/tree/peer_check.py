@@ -17,12 +17,12 @@ from ..controller.features import check_registration
 from ..controller.history import History
 from ..controller.history_file import HistoryFile
 from ..lanes.cluster_port import NOT_ACCEPTED, connect_host
-from ..lanes.lane import Lane, LaneError, lane_over
+from ..lanes.lane import Lane, LaneError, open_lane_on_socket
 from ..messages import AnyMessage, Committed, Hello, Subscribe
 from ..metadata.features import OFFERED
 from ..metadata.image import MetadataImage
 from ..runtime.system import System
-from ..settings.addresses import show_address
+from ..settings.addresses import format_address
 from ..settings.config import Config
 from ..storage import identity
 from .claim import StartError
@@ -39,13 +39,13 @@ def check_peers(config: Config, directory: Path, *, node_runs: bool) -> list[str
 
     Nodes start in any order, so a silent voter is no error. If another voter agrees, the one that refuses is at fault.
     """
-    return asyncio.run(_check(config, directory, node_runs)) if config.cluster.voters else []
+    return asyncio.run(_check_with_voters(config, directory, node_runs)) if config.cluster.voters else []
 
 
-async def _check(config: Config, directory: Path, node_runs: bool) -> list[str]:
+async def _check_with_voters(config: Config, directory: Path, node_runs: bool) -> list[str]:
     system = System(asyncio.get_running_loop(), config)
     others = {node: address for node, address in config.voters().items() if node != config.node.id}
-    errors = await asyncio.gather(*(_failure(system, *address) for address in others.values()))
+    errors = await asyncio.gather(*(_probe_controller(system, *address) for address in others.values()))
     failures = {node: error for node, error in zip(others, errors, strict=True) if error is not None}
     warnings = []
     for node, error in failures.items():
@@ -57,7 +57,7 @@ async def _check(config: Config, directory: Path, node_runs: bool) -> list[str]:
             raise StartError(warnings[-1], "give all nodes the same secret or authority, and the same generation")
 
     asked = [node for node in others if node not in failures]
-    answers = await asyncio.gather(*(_metadata(system, others[node]) for node in asked))
+    answers = await asyncio.gather(*(_fetch_voter_metadata(system, others[node]) for node in asked))
     stored = identity.read(directory, config.node.id)
     seen = HistoryFile(system, directory, config.cluster.generation).load().history
     agreed: list[MetadataImage] = []
@@ -65,18 +65,18 @@ async def _check(config: Config, directory: Path, node_runs: bool) -> list[str]:
     for node, answer in zip(asked, answers, strict=True):
         if isinstance(answer, str):
             warnings.append(f"voter {node} could not be asked for its metadata: {answer}")
-        elif refusal := _refusal(node, *answer, stored, seen):
+        elif refusal := _find_join_error(node, *answer, stored, seen):
             refusals.append(refusal)
         elif answer[0].cluster_id:
             agreed.append(answer[0])
     if refusals and not agreed:
         raise refusals[0]
-    places = _places_of_twin(config, agreed, stored if node_runs else None)
-    await asyncio.gather(*(_refuse_twin(system, address) for address in places))
+    places = _duplicate_node_addresses(config, agreed, stored if node_runs else None)
+    await asyncio.gather(*(_reject_duplicate_node(system, address) for address in places))
     return warnings + [str(refusal) for refusal in refusals]
 
 
-def _refusal(
+def _find_join_error(
     voter: int, image: MetadataImage, end: int, stored: identity.Identity | None, seen: History
 ) -> StartError | None:
     """Why a voter with this metadata would not take the node's data or its release."""
@@ -85,7 +85,7 @@ def _refusal(
             f"the data directory belongs to cluster {stored.cluster_id}, but voter {voter} to {image.cluster_id}",
             "correct cluster.voters, or name another data directory",
         )
-    if history.of(image, end).contradicts(seen):
+    if history.from_image(image, end).contradicts(seen):
         return StartError(
             f"voter {voter} has committed other metadata than this node: a voter's disk was rolled back",
             "see docs/internals/reliability.md, 'After a loss'",
@@ -97,7 +97,7 @@ def _refusal(
     return None
 
 
-def _places_of_twin(
+def _duplicate_node_addresses(
     config: Config, images: Iterable[MetadataImage], running: identity.Identity | None
 ) -> set[_Address]:
     """Where another node with this id may run. ``running`` is the node that runs on this data directory."""
@@ -114,14 +114,14 @@ def _places_of_twin(
     return places | {address for voter, address in config.voters().items() if voter == node}
 
 
-async def _refuse_twin(system: System, address: _Address) -> None:
+async def _reject_duplicate_node(system: System, address: _Address) -> None:
     """Only an answer proves that a node runs: a dead one stays registered, and without a quorum also unfenced."""
     node = system.config.node.id
     with contextlib.suppress(OSError, LaneError):
-        async with _visit(system, address) as lane:
+        async with _connect_to_controller(system, address) as lane:
             if lane.peer is not None and lane.peer.node == node:
                 raise StartError(
-                    f"node {node} runs already, at {show_address(*address)} and with another data directory",
+                    f"node {node} runs already, at {format_address(*address)} and with another data directory",
                     "give this node a node.id of its own, or stop the other node first",
                 )
 
@@ -134,18 +134,18 @@ class _Subscription(Component):
         self.arrived: asyncio.Queue[AnyMessage | LaneError] = asyncio.Queue()
 
     @handles(Committed)
-    def _committed(self, lane: Lane, request: int, message: Committed) -> None:
+    def _on_committed_records(self, lane: Lane, request: int, message: Committed) -> None:
         self.arrived.put_nowait(message)
 
 
-async def _metadata(system: System, address: _Address) -> tuple[MetadataImage, int] | str:
+async def _fetch_voter_metadata(system: System, address: _Address) -> tuple[MetadataImage, int] | str:
     """What this voter knows to be committed, and the end of that; else why it does not tell."""
     subscription = _Subscription(system.loop)
     arrived = subscription.arrived
     image, end = MetadataImage(node=system.config.node.id), 0
     try:
-        async with _visit(system, address) as lane:
-            subscription.accept(lane)
+        async with _connect_to_controller(system, address) as lane:
+            subscription.accept_lane(lane)
             # The request names no history: a voter that sees a fork in it would put this node out of the cluster.
             lane.call(Subscribe(from_offset=0), on_reply=arrived.put_nowait, timeout_s=VISIT_S)
             while isinstance(answer := await arrived.get(), Committed):
@@ -159,19 +159,21 @@ async def _metadata(system: System, address: _Address) -> tuple[MetadataImage, i
 
 
 @contextlib.asynccontextmanager
-async def _visit(system: System, address: _Address) -> AsyncIterator[Lane]:
+async def _connect_to_controller(system: System, address: _Address) -> AsyncIterator[Lane]:
     """A lane to a Controller. It is a command's lane, so it counts as no sign of this node's life or end."""
     hello = Hello(actor="check", kind="command", node=0, pid=os.getpid())
     async with asyncio.timeout(VISIT_S):
-        sock = await connect_host(system.loop, *address, "controller", secret=system.secret(), tls=system.tls())
-        with contextlib.closing(await lane_over(system.loop, sock, hello=hello)) as lane:
+        sock = await connect_host(
+            system.loop, *address, "controller", secret=system.cluster_secret(), tls=system.cluster_tls()
+        )
+        with contextlib.closing(await open_lane_on_socket(system.loop, sock, hello=hello)) as lane:
             yield lane
 
 
-async def _failure(system: System, host: str, port: int) -> Exception | None:
+async def _probe_controller(system: System, host: str, port: int) -> Exception | None:
     try:
         # This question needs the whole handshake, but opens no lane.
-        await system.has_ended(host, port, "controller")
+        await system.has_remote_process_ended(host, port, "controller")
     except (OSError, LaneError) as error:
         return error
     return None

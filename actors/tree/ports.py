@@ -13,7 +13,7 @@ import random
 
 import msgspec
 
-from logeion.host import first_outgoing_port, mark_port
+from logeion.host import first_ephemeral_port, reserve_port
 from logeion.wire.errors import ConfigError
 
 from ..lanes.bind import bind
@@ -38,21 +38,25 @@ class Ports:
         # there later would close whatever has its number by then.
         self._marks: dict[int, int] = {}
 
-    def settle(self, config: Config, *, flags: bool = True) -> Config:
+    def assign_free_ports(self, config: Config, *, flags: bool = True) -> Config:
         """The configuration with ports that have just been proved free, by an exclusive bind of all addresses.
 
         ``flags``: whether the command has flags for its ports, which errors should name rather than the settings.
         Raises ``ConfigError`` that names the address and what to do.
         """
         listeners, http, cluster = config.listeners, config.http, config.cluster
-        (kafka,) = self.row(listeners.bind, listeners.port, 1, set(), "--port" if flags else "listeners.port")
-        (admin,) = self.row(http.bind, http.port, 1, {kafka}, "--admin-port" if flags else "http.port")
+        (kafka,) = self.reserve_consecutive_ports(
+            listeners.bind, listeners.port, 1, set(), "--port" if flags else "listeners.port"
+        )
+        (admin,) = self.reserve_consecutive_ports(
+            http.bind, http.port, 1, {kafka}, "--admin-port" if flags else "http.port"
+        )
         if cluster.voters:
-            (port,) = self.row([cluster.bind], cluster.port, 1, {kafka, admin}, "cluster.port")
+            (port,) = self.reserve_consecutive_ports([cluster.bind], cluster.port, 1, {kafka, admin}, "cluster.port")
             cluster = msgspec.structs.replace(cluster, port=port)
         taken = {kafka, admin, cluster.port if cluster.voters else 0}
-        (registry,) = self.registries(config, 1, taken, "--registry-port" if flags else "registry.port")
-        (more,) = self.more(listeners.more, 1, {*taken, registry.port or 0})
+        (registry,) = self.assign_registry_ports(config, 1, taken, "--registry-port" if flags else "registry.port")
+        (more,) = self.assign_extra_listener_ports(listeners.more, 1, {*taken, registry.port or 0})
         return msgspec.structs.replace(
             config,
             listeners=msgspec.structs.replace(listeners, port=kafka, more=more),
@@ -61,36 +65,40 @@ class Ports:
             registry=registry,
         )
 
-    def check(self, config: Config) -> None:
-        """Raises as ``settle`` does, but keeps no marks: a node may start meanwhile."""
+    def check_available(self, config: Config) -> None:
+        """Raises as ``assign_free_ports`` does, but keeps no marks: a node may start meanwhile."""
         try:
-            self.settle(config, flags=False)
+            self.assign_free_ports(config, flags=False)
         finally:
             while self._marks:
                 os.close(self._marks.popitem()[1])
 
-    def more(self, listeners: list[Listener], nodes: int, but: set[int]) -> list[list[Listener]]:
+    def assign_extra_listener_ports(self, listeners: list[Listener], nodes: int, but: set[int]) -> list[list[Listener]]:
         """For each node, these further listeners with their ports. Raises ``ConfigError``."""
         settled: list[list[Listener]] = [[] for _ in range(nodes)]
         for listener in listeners:
-            row = self.row(listener.bind, listener.port, nodes, but, f"port for the listener {listener.label}")
+            row = self.reserve_consecutive_ports(
+                listener.bind, listener.port, nodes, but, f"port for the listener {listener.label}"
+            )
             but = but | set(row)
             for of_node, port in zip(settled, row, strict=True):
                 of_node.append(msgspec.structs.replace(listener, port=port))
         return settled
 
-    def registries(self, config: Config, nodes: int, but: set[int], setting: str) -> list[RegistrySection]:
+    def assign_registry_ports(self, config: Config, nodes: int, but: set[int], setting: str) -> list[RegistrySection]:
         """For each node, the registry's settings with its port. Raises ``ConfigError``."""
         if config.registry.port is None:
             return [config.registry] * nodes
-        row = self.row(config.registry_bind(), config.registry.port, nodes, but, setting)
+        row = self.reserve_consecutive_ports(config.registry_bind(), config.registry.port, nodes, but, setting)
         return [msgspec.structs.replace(config.registry, port=port) for port in row]
 
-    def one(self, address: str, setting: str) -> int:
+    def reserve_any_port(self, address: str, setting: str) -> int:
         """Any free port of this address."""
-        return self.row([address], 0, 1, set(), setting)[0]
+        return self.reserve_consecutive_ports([address], 0, 1, set(), setting)[0]
 
-    def row(self, addresses: list[str], port: int, count: int, but: set[int], setting: str) -> list[int]:
+    def reserve_consecutive_ports(
+        self, addresses: list[str], port: int, count: int, but: set[int], setting: str
+    ) -> list[int]:
         """``count`` ports in a row from ``port`` on (0: from anywhere), each free on all addresses and not in ``but``.
 
         A port that is asked for by its number is taken even if another process has marked it: that may be the parent
@@ -100,31 +108,31 @@ class Ports:
             for number in range(port, port + count):
                 if number > 65_535 or number in but:
                     raise ConfigError(f"port {number} is needed twice or above 65535; choose another {setting}")
-                its_own = not self._mark(number) and self._node_runs
-                _probe(addresses, 0 if its_own else number, setting)
+                its_own = not self._try_mark_port(number) and self._node_runs
+                _check_can_bind(addresses, 0 if its_own else number, setting)
             return list(range(port, port + count))
-        top = first_outgoing_port() - count
+        top = first_ephemeral_port() - count
         if top < USERS_MIN + 1000:
             top = SHARED_MAX - count
         for _ in range(PORT_TRIES):
             first = random.randrange(min(PORT_MIN, top - 1000), top)
             numbers = list(range(first, first + count))
-            if but.isdisjoint(numbers) and self._take(addresses, numbers, setting):
+            if but.isdisjoint(numbers) and self._try_reserve_all(addresses, numbers, setting):
                 return numbers
         # Either all ports are taken, or the addresses are not of this machine: in that case this attempt says so.
-        _probe(addresses, 0, setting)
+        _check_can_bind(addresses, 0, setting)
         wanted = "port that is" if count == 1 else f"{count} ports in a row that are"
         raise ConfigError(f"found no {wanted} free on all of {', '.join(addresses)}; choose a port with {setting}")
 
-    def _take(self, addresses: list[str], numbers: list[int], setting: str) -> bool:
+    def _try_reserve_all(self, addresses: list[str], numbers: list[int], setting: str) -> bool:
         """Mark all of these ports and prove them free. If one is not free, mark none and return False."""
         marked: list[int] = []
         for number in numbers:
-            if number in self._marks or not self._mark(number):
+            if number in self._marks or not self._try_mark_port(number):
                 break
             marked.append(number)
             try:
-                _probe(addresses, number, setting)
+                _check_can_bind(addresses, number, setting)
             except ConfigError:
                 break
         else:
@@ -133,17 +141,17 @@ class Ports:
             os.close(self._marks.pop(number))
         return False
 
-    def _mark(self, number: int) -> bool:
+    def _try_mark_port(self, number: int) -> bool:
         """Mark this port for this process. Returns False if another process has marked it."""
         if number in self._marks:
             return True
         try:
-            self._marks[number] = mark_port(number)
+            self._marks[number] = reserve_port(number)
         except OSError:
             return False
         return True
 
 
-def _probe(addresses: list[str], port: int, setting: str) -> None:
+def _check_can_bind(addresses: list[str], port: int, setting: str) -> None:
     for sock in bind(addresses, port, setting=setting):
         sock.close()

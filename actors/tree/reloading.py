@@ -29,7 +29,7 @@ def can_reload() -> bool:
     return False
 
 
-def reload(stopped: Callable[[], bool]) -> None:
+def reexec_command(stopped: Callable[[], bool]) -> None:
     """Replace this program by the same command line. Returns only if that fails, or if the command is ``stopped``."""
     # The new program would not know of a SIGTERM that the handler has noted. The tree has ended, so SIGTERM may kill.
     handler = signal.signal(signal.SIGTERM, signal.SIG_DFL)

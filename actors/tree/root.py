@@ -13,9 +13,9 @@ from logeion import host
 from logeion.wire.errors import ConfigError
 
 from ..lanes.lane import socket_path
-from ..runtime.process.processes import end_descendants, reap
+from ..runtime.process.processes import kill_descendants, reap_children
 from ..runtime.process.supervisor_lane import LIFE
-from ..runtime.process.thespian_traps import forget_system
+from ..runtime.process.thespian_traps import close_system_transport
 from ..runtime.specs import ActorSpec
 from .ports import Ports
 
@@ -40,12 +40,12 @@ class Root:
 
         from ..runtime.process import seal
 
-        seal.install(os.urandom(32), THESPIAN_ADDRESS)
+        seal.install_authentication(os.urandom(32), THESPIAN_ADDRESS)
         known = set(host.children(os.getpid()))
         try:
             self._system = ActorSystem(
                 "multiprocTCPBase",
-                {"Admin Port": self._ports.one(THESPIAN_ADDRESS, "--port")},
+                {"Admin Port": self._ports.reserve_any_port(THESPIAN_ADDRESS, "--port")},
                 logDefs={"version": 1},
                 transientUnique=True,
             )
@@ -56,32 +56,32 @@ class Root:
         if not self.supervisor:
             return f"the supervisor did not answer within {CREATE_S:.0f} s"
         # The command sends no more messages through Thespian: signals stop the tree.
-        forget_system(self._system)
+        close_system_transport(self._system)
         self._system = None
-        reap()
+        reap_children()
         admins = [pid for pid in host.children(os.getpid()) if pid not in known]
         if len(admins) != 1:
             return f"expected one Thespian admin, found {len(admins)}"
         self.admin = admins[0]
         causes = {self.admin: "Thespian's admin ended", self.supervisor: "the supervisor ended"}
         try:
-            ends = host.watch_ends(tuple(causes), socket_path(spec.run_dir, LIFE))
+            ends = host.watch_process_exits(tuple(causes), socket_path(spec.run_dir, LIFE))
             self.watch = {descriptor: causes[pid] for descriptor, pid in ends.items()}
         except ProcessLookupError:
             return "the supervisor ended as soon as it had started"
         return ""
 
-    def ended(self) -> str:
+    def exit_reason(self) -> str:
         """Why the tree is broken: its admin or its Supervisor has ended. Empty while both run."""
         readable = select.select(list(self.watch), [], [], 0)[0]
         return self.watch[readable[0]] if readable else ""
 
-    def kill(self) -> None:
+    def kill_tree(self) -> None:
         """End every process below this one, however deep, and wait for them."""
-        end_descendants()
+        kill_descendants()
         for descriptor in self.watch:
             os.close(descriptor)
         self.watch.clear()
         if self._system is not None:
-            forget_system(self._system)
+            close_system_transport(self._system)
             self._system = None

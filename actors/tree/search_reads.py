@@ -27,7 +27,7 @@ class SearchReads:
         """Whether these bytes are in the page cache. If not, a thread loads them. Raises ``StorageError``."""
         if not size:
             return True
-        with segment.reading(suffix) as fd:
+        with segment.open_for_reading(suffix) as fd:
             if self._files.is_cached(fd, position, size):
                 return True
         if segment not in self._loading and len(self._loading) < LOADS_MAX:
@@ -37,7 +37,7 @@ class SearchReads:
             except OSError:
                 return False  # the next sample tries again
             self._loading.add(segment)
-            self._cold.load([FileRange(fd, position, size)], partial(self._on_loaded, segment, fd))
+            self._cold.load_into_page_cache([FileRange(fd, position, size)], partial(self._on_loaded, segment, fd))
         return False
 
     def _on_loaded(self, segment: Segment, fd: int) -> None:

@@ -11,8 +11,8 @@ from typing import get_args
 from logeion.wire.errors import ConfigError
 
 from ..lanes.cluster_port import load_secret
-from ..lanes.tls import cluster_context, http_context, lacks_name, registry_context
-from ..settings.addresses import is_any, parse_address
+from ..lanes.tls import certificate_lacks_hostname, cluster_context, http_context, registry_context
+from ..settings.addresses import is_wildcard_host, parse_address
 from ..settings.config import Config
 from ..settings.container import list_security_warnings
 from ..settings.listeners import Listener, SecurityProtocol
@@ -59,7 +59,7 @@ def _check_listener(listener: Listener) -> None:
         raise ConfigError("key_file needs cert_file")
 
 
-def check_hosts(config: Config) -> None:
+def check_cluster_auth(config: Config) -> None:
     """Check how the hosts of a cluster prove themselves: by certificates, by the secret, or by either."""
     cluster = config.cluster
     if not cluster.tls_only:
@@ -74,7 +74,7 @@ def check_hosts(config: Config) -> None:
     cluster_context(config, dials=False)
 
 
-def doubts(config: Config) -> Iterator[str]:
+def security_warnings(config: Config) -> Iterator[str]:
     """Warnings about checked settings that work, but are probably a mistake."""
     yield from list_security_warnings(config)
     listeners = config.listeners.all()
@@ -85,7 +85,7 @@ def doubts(config: Config) -> Iterator[str]:
             yield "sasl.audience is not set: any token without an audience can log in, even one for another service"
     for listener in listeners:
         host = parse_address(listener.advertise, 0)[0] if listener.advertise else listener.bind[0]
-        if listener.uses_tls and not is_any(host) and lacks_name(config, listener, host):
+        if listener.uses_tls and not is_wildcard_host(host) and certificate_lacks_hostname(config, listener, host):
             yield (
                 f"the listener {listener.label} advertises {host}, which its certificate does not name: clients that "
                 "check host names will refuse it"

@@ -28,29 +28,37 @@ from logeion.wire.errors import ConfigError
 
 from ..kinds import LOCAL_NODE
 from ..messages.exit_codes import EXIT_FAILED
-from ..metadata.safety import defaults_for
+from ..metadata.safety import defaults_for_cluster_size
 from ..restarts import Restarts
 from ..runtime.object_store import check_store_settings
 from ..runtime.output import quiet_start, stdio
 from ..runtime.output.log_format import set_up_logging
-from ..runtime.process.processes import end_descendants, reap
+from ..runtime.process.processes import kill_descendants, reap_children
 from ..runtime.process.thespian_traps import keep_open
-from ..settings.addresses import parse_address, show_address
+from ..settings.addresses import format_address, parse_address
 from ..settings.config import OF_EACH_NODE, Config
-from .claim import NODES, Claim, StartError, check_hard_links, claim, erase
+from .claim import NODES, Claim, StartError, check_hard_links, erase_data, lock_data_directory
 from .command import (
     STOP_MAX_S,
     STOP_S,
     Command,
-    complain,
-    forget_ready,
+    is_ignored_sighup,
     log_build,
-    outlives_terminal,
-    preload,
-    write_ready,
+    preload_actor_modules,
+    remove_ready_files,
+    report_start_error,
+    write_ready_files,
 )
-from .inspection import inspect
-from .options import Options, check_cluster, check_kind, check_tie, held_by, located, settings
+from .inspection import check_directory_identity
+from .options import (
+    Options,
+    check_cluster,
+    check_directory_layout,
+    check_tied_fd,
+    count_nodes_in_directory,
+    load_settings,
+    resolve_paths,
+)
 from .ports import Ports
 from .secured import check_listeners
 
@@ -73,16 +81,16 @@ class Known(msgspec.Struct, kw_only=True):
 
 def run(options: Options, count: int, announce: Announce, *, restart: bool = True) -> int:
     """Run ``count`` nodes until the command is told to stop; returns its exit code."""
-    stdio.install()
+    stdio.install_outlets()
     try:
-        check_tie(options.tied_to_fd)
-        loaded = settings(options, nodes=count)
-        base, directory = located(loaded.config)
-        check_kind(options, directory, count, held_by(directory))
-        held = claim(directory, options.fresh, NODES)
+        check_tied_fd(options.tied_to_fd)
+        loaded = load_settings(options, nodes=count)
+        base, directory = resolve_paths(loaded.config)
+        check_directory_layout(options, directory, count, count_nodes_in_directory(directory))
+        held = lock_data_directory(directory, options.fresh, NODES)
         check_hard_links(directory)
     except (ConfigError, StartError) as error:
-        return complain(error, config_file=options.config_file)
+        return report_start_error(error, config_file=options.config_file)
     try:
         set_up_logging(base.log, "up")
         for warning in loaded.warnings:
@@ -92,37 +100,39 @@ def run(options: Options, count: int, announce: Announce, *, restart: bool = Tru
                 log.warning("%s: %s has no effect: `up -n` chooses it for each node", loaded.origins[name], name)
         # Held until this command ends, so that no node chooses one of these ports for Thespian.
         ports = Ports()
-        configs = plan(base, directory, count, ports, options)
+        configs = plan_node_configs(base, directory, count, ports, options)
         return _Parent(configs, directory, held, options, announce, restart).run()
     except (ConfigError, StartError) as error:
-        return complain(error, config_file=options.config_file)
+        return report_start_error(error, config_file=options.config_file)
     finally:
         with contextlib.suppress(OSError):
             (directory / "run").rmdir()
         held.release()
 
 
-def plan(base: Config, directory: Path, count: int, ports: Ports, options: Options | None = None) -> list[Config]:
+def plan_node_configs(
+    base: Config, directory: Path, count: int, ports: Ports, options: Options | None = None
+) -> list[Config]:
     """The configurations of the nodes. Also writes the secret and ``nodes.json``. Raises ConfigError, StartError."""
     options = options or Options()
-    known = _known(directory, count, options)
+    known = _read_nodes_file(directory, count, options)
     check_listeners(base)
     check_store_settings(base.tiering)
     listeners, http = base.listeners, base.http
-    kafka = ports.row(listeners.bind, listeners.port, count, set(), "--port")
-    admin = ports.row(http.bind, http.port, count, set(kafka), "--admin-port")
-    registries = ports.registries(base, count, {*kafka, *admin}, "--registry-port")
+    kafka = ports.reserve_consecutive_ports(listeners.bind, listeners.port, count, set(), "--port")
+    admin = ports.reserve_consecutive_ports(http.bind, http.port, count, set(kafka), "--admin-port")
+    registries = ports.assign_registry_ports(base, count, {*kafka, *admin}, "--registry-port")
     taken = {*kafka, *admin, *(registry.port or 0 for registry in registries)}
-    cluster = _cluster_ports(ports, known.cluster_ports, count, taken)
-    more = ports.more(listeners.more, count, {*taken, *cluster})
+    cluster = _choose_cluster_ports(ports, known.cluster_ports, count, taken)
+    more = ports.assign_extra_listener_ports(listeners.more, count, {*taken, *cluster})
     if options.fresh:
-        erase(directory)
+        erase_data(directory)
     secret = directory / SECRET
-    _make(secret)
+    _create_secret_file(secret)
     known = Known(nodes=count, voters=known.voters, cluster_ports=cluster)
     (directory / NODES).write_bytes(msgspec.json.encode(known) + b"\n")
     voters = [f"{number}@{CLUSTER_ADDRESS}:{cluster[number - 1]}" for number in range(1, known.voters + 1)]
-    topics = msgspec.structs.replace(base.topics, configs=defaults_for(count) | base.topics.configs)
+    topics = msgspec.structs.replace(base.topics, configs=defaults_for_cluster_size(count) | base.topics.configs)
     configs = []
     for index in range(count):
         config = msgspec.structs.replace(
@@ -131,15 +141,18 @@ def plan(base: Config, directory: Path, count: int, ports: Ports, options: Optio
             listeners=msgspec.structs.replace(
                 listeners,
                 port=kafka[index],
-                advertise=_advertised(listeners.advertise, kafka[index], index),
+                advertise=_advertised_address(listeners.advertise, kafka[index], index),
                 more=[
-                    msgspec.structs.replace(listener, advertise=_advertised(listener.advertise, listener.port, index))
+                    msgspec.structs.replace(
+                        listener, advertise=_advertised_address(listener.advertise, listener.port, index)
+                    )
                     for listener in more[index]
                 ],
             ),
             http=msgspec.structs.replace(http, port=admin[index]),
             registry=msgspec.structs.replace(
-                registries[index], advertise=_advertised(base.registry.advertise, registries[index].port or 0, index)
+                registries[index],
+                advertise=_advertised_address(base.registry.advertise, registries[index].port or 0, index),
             ),
             cluster=msgspec.structs.replace(
                 base.cluster,
@@ -163,14 +176,14 @@ def plan(base: Config, directory: Path, count: int, ports: Ports, options: Optio
     return configs
 
 
-def voters_of(count: int) -> int:
+def voter_count(count: int) -> int:
     """How many of ``count`` nodes are voters of the metadata quorum: an odd number, at most five."""
     return 5 if count >= 5 else 3 if count >= 3 else 1
 
 
-def _known(directory: Path, count: int, options: Options) -> Known:
+def _read_nodes_file(directory: Path, count: int, options: Options) -> Known:
     path = directory / NODES
-    new = Known(nodes=count, voters=voters_of(count), cluster_ports=[])
+    new = Known(nodes=count, voters=voter_count(count), cluster_ports=[])
     if options.fresh:
         return new
     try:
@@ -178,37 +191,37 @@ def _known(directory: Path, count: int, options: Options) -> Known:
     except FileNotFoundError:
         return new
     except (OSError, msgspec.DecodeError) as error:
-        again = options.command(count, fresh=True)
+        again = options.format_command_line(count, fresh=True)
         raise StartError(f"{path}: {error}", f"restore this file, or run {again}, which erases the data") from error
     if count < known.nodes:
         raise StartError(
             f"{directory} holds the data of {known.nodes} nodes",
-            f"{options.command(known.nodes)}, or {options.command(count, fresh=True)}, which erases the data",
+            f"{options.format_command_line(known.nodes)}, or {options.format_command_line(count, fresh=True)}, which erases the data",
         )
     return known
 
 
-def _cluster_ports(chosen: Ports, known: list[int], count: int, but: set[int]) -> list[int]:
+def _choose_cluster_ports(chosen: Ports, known: list[int], count: int, but: set[int]) -> list[int]:
     """The cluster ports of the last start, as far as they are still free, else other ones."""
     ports: list[int] = []
     for index in range(count):
         wanted = known[index] if index < len(known) else 0
         try:
-            ports += chosen.row([CLUSTER_ADDRESS], wanted, 1, {*but, *ports}, "cluster.port")
+            ports += chosen.reserve_consecutive_ports([CLUSTER_ADDRESS], wanted, 1, {*but, *ports}, "cluster.port")
         except ConfigError:
-            ports += chosen.row([CLUSTER_ADDRESS], 0, 1, {*but, *ports}, "cluster.port")
+            ports += chosen.reserve_consecutive_ports([CLUSTER_ADDRESS], 0, 1, {*but, *ports}, "cluster.port")
     return ports
 
 
-def _advertised(advertise: str, port: int, index: int) -> str:
+def _advertised_address(advertise: str, port: int, index: int) -> str:
     """The address that one node advertises: the given host, and the given port plus ``index``, else its listener's."""
     if not advertise:
         return ""
     host, first = parse_address(advertise, 0)
-    return show_address(host, first + index if first else port)
+    return format_address(host, first + index if first else port)
 
 
-def _make(secret: Path) -> None:
+def _create_secret_file(secret: Path) -> None:
     try:
         descriptor = os.open(secret, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     except FileExistsError:
@@ -259,38 +272,38 @@ class _Parent:
         self._announced = False
         self._restart = restart
         self._stop_signals = 0
-        self._wake_in, self._wake_out = host.wake_pipe()
+        self._wake_in, self._wake_out = host.open_wakeup_pipe()
         # All nodes inherit this lock. A later command that gets it knows that no process of this one still runs.
         keep_open(held.tree)
         self._held = held
 
     def run(self) -> int:
         if self._ready_file is not None:
-            forget_ready(self._ready_file)
-        host.lead_tree()
+            remove_ready_files(self._ready_file)
+        host.become_tree_root()
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            signal.signal(number, signal.SIG_IGN if outlives_terminal(number) else self._on_signal)
+            signal.signal(number, signal.SIG_IGN if is_ignored_sighup(number) else self._on_signal)
         # The processes of a node command that was killed become children of this process. A handler that does nothing
         # is enough for SIGCHLD to wake the watch, which then collects them.
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(self._wake_out)
-        preload(self._children[0].config)
+        preload_actor_modules(self._children[0].config)
         # A person reads the overview. A program, which waits for the ready file, gets the whole log.
         if self._ready_file is None and self._children[0].config.log.level == "info":
             log_build()
-            quiet_start.begin()
+            quiet_start.hide_routine_logs()
         for child in self._children:
-            self._start(child)
-        cause = self._watch()
+            self._fork_node(child)
+        cause = self._watch_nodes()
         self._stop_all()
-        return complain(cause) if cause else 0
+        return report_start_error(cause) if cause else 0
 
     def _on_signal(self, *_: object) -> None:
         self._stop_signals += 1
 
     # Starting
 
-    def _start(self, child: _Child) -> None:
+    def _fork_node(self, child: _Child) -> None:
         tied, child.tie = os.pipe()
         child.reports, reporting = os.pipe()
         child.said, child.due = b"", 0.0
@@ -301,7 +314,7 @@ class _Parent:
         if pid == 0:
             code = EXIT_FAILED
             try:
-                _leave_parent({self._held.tree, tied, reporting})
+                _detach_from_parent({self._held.tree, tied, reporting})
                 code = _run_node(child.config, tied, reporting, len(self._children) if first else 1)
             finally:
                 os._exit(code)
@@ -311,7 +324,7 @@ class _Parent:
 
     # Watching
 
-    def _watch(self) -> StartError | None:
+    def _watch_nodes(self) -> StartError | None:
         """Watch the nodes until this command must stop (returns None), or a node cannot run (returns the cause)."""
         while not (self._stop_signals or self._tie_closed):
             poll = select.poll()
@@ -323,20 +336,20 @@ class _Parent:
                 if child.reports >= 0:
                     by_descriptor[child.reports] = child
                     poll.register(child.reports, select.POLLIN)
-            for descriptor, _ in poll.poll(self._pause_ms()):
+            for descriptor, _ in poll.poll(self._ms_until_next_restart()):
                 if descriptor == self._wake_in:
-                    _drained(self._wake_in)
+                    _drain_pipe(self._wake_in)
                 elif descriptor == self._tie:
-                    self._hear_owner(descriptor)
+                    self._read_restart_requests(descriptor)
                 elif descriptor in by_descriptor:
-                    self._hear(by_descriptor[descriptor])
-            cause = self._collect()
+                    self._read_child_reports(by_descriptor[descriptor])
+            cause = self._reap_and_plan_restarts()
             if cause:
                 return cause
-            self._start_due()
+            self._restart_due_nodes()
         return None
 
-    def _hear_owner(self, tie: int) -> None:
+    def _read_restart_requests(self, tie: int) -> None:
         """Read from the pipe of this command's starter. Each byte is the number of a node to start again; the pipe's
         end means that the starter has ended."""
         numbers = os.read(tie, 256)
@@ -346,11 +359,11 @@ class _Parent:
             if child.number in numbers and not child.pid:
                 child.due = time.monotonic()
 
-    def _pause_ms(self) -> int | None:
+    def _ms_until_next_restart(self) -> int | None:
         due = [child.due for child in self._children if child.due]
         return max(0, int((min(due) - time.monotonic()) * 1000) + 1) if due else None
 
-    def _hear(self, child: _Child) -> None:
+    def _read_child_reports(self, child: _Child) -> None:
         """Read what a node command reports, in lines of JSON: that its node is ready (again), or why it cannot run."""
         if child.reports < 0 or not select.select([child.reports], [], [], 0)[0]:
             return
@@ -367,27 +380,27 @@ class _Parent:
                 child.failure = details["cause"], details["hint"]
             else:
                 child.details = details
-                self._tell()
+                self._announce_if_all_ready()
 
-    def _tell(self) -> None:
+    def _announce_if_all_ready(self) -> None:
         details = [child.details for child in self._children if child.details is not None]
         if len(details) < len(self._children):
             return
         if self._ready_file is not None:
             nodes = [{key: value for key, value in node.items() if key != "cluster_id"} for node in details]
-            write_ready(self._ready_file, details[0]["cluster_id"], nodes, pid=os.getpid())
+            write_ready_files(self._ready_file, details[0]["cluster_id"], nodes, pid=os.getpid())
         if not self._announced:
             self._announced = True
             self._announce(details, time.monotonic() - self.began, self.directory)
-            quiet_start.end()
+            quiet_start.show_routine_logs()
 
-    def _collect(self) -> StartError | None:
+    def _reap_and_plan_restarts(self) -> StartError | None:
         """Collect the node commands that have ended, and plan their restarts. Returns the cause if no restart helps."""
-        codes = dict(reap())
+        codes = dict(reap_children())
         ended = [(child, child.pid, codes[child.pid]) for child in self._children if child.pid in codes]
         # Close all before a cause is returned. Else the stop would wait for a process that is already collected.
         for child, _, _ in ended:
-            self._hear(child)
+            self._read_child_reports(child)
             child.close()
         for child, pid, code in ended:
             how = f"signal={-code}" if code < 0 else f"status={code}"
@@ -395,20 +408,20 @@ class _Parent:
             child.failure = None
             if not self._announced:
                 return StartError(f"node {child.number} did not start: {cause}", hint)
-            lost = self._held.lost()
+            lost = self._held.directory_lost_error()
             if lost is not None:
                 return lost
             log.warning("node ended node=%d pid=%d %s", child.number, pid, how if cause == how else f"{how}: {cause}")
-            pause = child.restarts.exited(time.monotonic())
+            pause = child.restarts.on_actor_exit(time.monotonic())
             if self._restart and pause is not None:
                 child.due = time.monotonic() + pause
         return None
 
-    def _start_due(self) -> None:
+    def _restart_due_nodes(self) -> None:
         now = time.monotonic()
         for child in self._children:
             if child.due and child.due <= now:
-                self._start(child)
+                self._fork_node(child)
                 log.info("node started again node=%d pid=%d", child.number, child.pid)
 
     # Stopping
@@ -428,20 +441,20 @@ class _Parent:
             if not alive or (waited > STOP_S and all(host.is_stopped(child.pid) for child in alive)):
                 break
             select.select([self._wake_in], [], [], 0.1)
-            _drained(self._wake_in)
-            gone = dict(reap())
+            _drain_pipe(self._wake_in)
+            gone = dict(reap_children())
             for child in self._children:
                 if child.pid in gone:
                     child.close()
-        end_descendants()
+        kill_descendants()
 
 
-def _drained(descriptor: int) -> None:
+def _drain_pipe(descriptor: int) -> None:
     with contextlib.suppress(BlockingIOError):
         os.read(descriptor, 4096)
 
 
-def _leave_parent(kept: set[int]) -> None:
+def _detach_from_parent(kept: set[int]) -> None:
     """In a forked node command, drop what belongs to the parent: its signal handling, its standard input and output,
     and all descriptors but ``kept`` and standard error."""
     signal.set_wakeup_fd(-1)
@@ -449,32 +462,40 @@ def _leave_parent(kept: set[int]) -> None:
     null = os.open(os.devnull, os.O_RDWR)
     os.dup2(null, 0)
     os.dup2(null, 1)
-    host.close_inherited(kept)
+    host.close_inherited_fds(kept)
 
 
 def _run_node(config: Config, tied: int, reporting: int, nodes: int) -> int:
     """Run the node command, in its own process; returns its exit code."""
-    host.set_title(f"logeion[{config.node.id}] command")
+    host.set_process_title(f"logeion[{config.node.id}] command")
     set_up_logging(config.log, f"command/{config.node.id}")
     logging.getLogger("Thespian").setLevel(logging.WARNING)
 
-    def report(details: dict[str, Any]) -> None:
+    def report_to_parent(details: dict[str, Any]) -> None:
         line = json.dumps(details).encode() + b"\n"
         while line:
             line = line[os.write(reporting, line) :]
 
-    def say(cause: str, hint: str) -> int:
-        report({"cause": cause, "hint": hint})
+    def report_failure(cause: str, hint: str) -> int:
+        report_to_parent({"cause": cause, "hint": hint})
         return EXIT_FAILED
 
     directory = Path(config.node.data_dir)
     try:
-        held = claim(directory, fresh=False)
-        inspect(directory, config.node.id)
+        held = lock_data_directory(directory, fresh=False)
+        check_directory_identity(directory, config.node.id)
         ports = Ports()
-        config = ports.settle(config)
+        config = ports.assign_free_ports(config)
     except (ConfigError, StartError) as error:
-        return complain(error, say)
+        return report_start_error(error, report_failure)
     return Command(
-        config, directory, held, ports, lambda details, _: report(details), tied, nodes=nodes, child=True, say=say
+        config,
+        directory,
+        held,
+        ports,
+        lambda details, _: report_to_parent(details),
+        tied,
+        nodes=nodes,
+        child=True,
+        say=report_failure,
     ).run()

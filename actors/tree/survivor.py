@@ -25,11 +25,11 @@ from ..controller.storage import DIRECTORY, VoterStorage
 from ..messages.quorum import Snapshot
 from ..metadata.image import MetadataImage
 from ..metadata.leaps import EPOCH_LEAP, ID_LEAP
-from ..node.disk.directories import Found, partitions, without_id
+from ..node.disk.directories import Found, list_dirs_without_topic_id, list_partition_dirs
 from ..settings.config import Config
 from ..storage import identity
 from . import generation
-from .claim import StartError, claim
+from .claim import StartError, lock_data_directory
 
 
 class Survivor:
@@ -48,27 +48,27 @@ class Survivor:
         self._cluster_id = found.cluster_id
         self.generation: int = generation.read(directory)
         self.old_metadata: Path = directory / f"metadata.before.{config.cluster.generation}"
-        self._claim = claim(directory, fresh=False)
+        self._claim = lock_data_directory(directory, fresh=False)
 
     def close(self) -> None:
         """Release the lock."""
         self._claim.release()
 
-    def report(self) -> SurvivorReport:
+    def build_report(self) -> SurvivorReport:
         """How far the metadata and each partition reach on this disk."""
         metadata = None
         if (self._directory / DIRECTORY).exists():
-            with self._opened() as (_, stored):
+            with self._open_voter_storage() as (_, stored):
                 log = RaftLog(stored.snapshot, stored.entries)
                 metadata = (log.last_term, log.end) if log.end else None
         journals = Journals()
-        copies = [_copy(partition, journals) for partition in self._partitions()]
+        copies = [_describe_replica(partition, journals) for partition in self._list_partitions()]
         return SurvivorReport(self._node, self._cluster_id, self.generation, metadata, copies)
 
-    def image(self) -> MetadataImage:
+    def load_metadata_image(self) -> MetadataImage:
         """The metadata after all entries. The last entries may have been committed without this voter's knowledge."""
         image = MetadataImage(self.config.topic_defaults(), self._node)
-        with self._opened() as (_, stored):
+        with self._open_voter_storage() as (_, stored):
             image.apply_all(read_records(stored.snapshot.data))
             for entry in stored.entries:
                 if entry.end > stored.snapshot.end:
@@ -81,32 +81,32 @@ class Survivor:
             unfinished = self._directory / "metadata.copying"
             shutil.copytree(self._directory / DIRECTORY, unfinished, dirs_exist_ok=True)
             unfinished.rename(self.old_metadata)
-        with self._opened() as (storage, stored):
+        with self._open_voter_storage() as (storage, stored):
             # Broker epochs are offsets of this log.
             end, term = storage.log.end_offset + ID_LEAP, stored.term + EPOCH_LEAP
-            snapshot = Snapshot(end, term, (self._node,), pack_snapshot(image.records(), _now_ms()))
-            storage.carry_out([SaveVote(term, None), SaveSnapshot(snapshot, end, reset=True)])
+            snapshot = Snapshot(end, term, (self._node,), pack_snapshot(image.snapshot_records(), _now_ms()))
+            storage.apply_writes([SaveVote(term, None), SaveSnapshot(snapshot, end, reset=True)])
         generation.write(self._directory, self.config.cluster.generation)
 
-    def mark_uncompared(self) -> None:
+    def mark_logs_to_set_aside(self) -> None:
         """Have the node set aside, not delete, the logs whose partitions have moved to other nodes."""
-        for partition in self._partitions():
+        for partition in self._list_partitions():
             (partition.path / names.UNCOMPARED).touch()
             Files().sync_dir(str(partition.path))
 
-    def give_up_vote(self) -> None:
+    def set_aside_metadata_log(self) -> None:
         """Set the metadata log aside, and enter the new generation. The partitions stay."""
         with contextlib.suppress(FileNotFoundError):
             (self._directory / DIRECTORY).rename(self.old_metadata)
         generation.write(self._directory, self.config.cluster.generation)
 
-    def _partitions(self) -> list[Found]:
+    def _list_partitions(self) -> list[Found]:
         """A log of an unknown topic can be neither compared nor left out, because it may be the only copy."""
-        if not (unknown := without_id(self._directory)):
-            return sorted(partitions(self._directory))
+        if not (unknown := list_dirs_without_topic_id(self._directory)):
+            return sorted(list_partition_dirs(self._directory))
         path = min(unknown)
         repair = "copy that file from another replica or partition of the topic"
-        topics = self.image().topics if (self._directory / DIRECTORY).exists() else {}
+        topics = self.load_metadata_image().topics if (self._directory / DIRECTORY).exists() else {}
         for topic_id, topic in topics.items():
             if topic.name == path.name.rpartition("-")[0]:
                 content, file = encode_topic_id(topic_id).decode(), shlex.quote(str(path / names.METADATA))
@@ -117,7 +117,7 @@ class Survivor:
         )
 
     @contextlib.contextmanager
-    def _opened(self) -> Iterator[tuple[VoterStorage, Stored]]:
+    def _open_voter_storage(self) -> Iterator[tuple[VoterStorage, Stored]]:
         storage = VoterStorage(self._directory, now_ms=_now_ms)
         try:
             yield storage, storage.open(self._node, ())
@@ -130,9 +130,9 @@ def _now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-def _copy(found: Found, journals: Journals) -> Copy:
+def _describe_replica(found: Found, journals: Journals) -> Copy:
     log = LogAtRest(found.path, journals=journals)
-    extent = log.extent()
+    extent = log.read_extent()
     return Copy(
         found.topic,
         found.topic_id,

@@ -78,14 +78,14 @@ class WorkerShell(Shell):
         # Set when no actor is left that has served.
         self._quiet = asyncio.Event()
 
-    def on_node_lane(self) -> None:
+    def on_node_lane_opened(self) -> None:
         """Send a new Node the list of this worker's actors. Node asks for no start before it has that list."""
-        running = [self._entry(resident) for resident in self.residents.values()]
-        self.tell_node(m.ActorsListed(actors=running, highest=self._highest))
+        running = [self._actor_entry(resident) for resident in self.residents.values()]
+        self.send_to_node(m.ActorsListed(actors=running, highest=self._highest))
         # A new Node does not know of pauses, and would never end them.
         self._resume_all()
 
-    def _entry(self, resident: Resident) -> m.ActorEntry:
+    def _actor_entry(self, resident: Resident) -> m.ActorEntry:
         spec = resident.spec
         return m.ActorEntry(
             actor=spec.actor,
@@ -98,46 +98,50 @@ class WorkerShell(Shell):
     @handles(m.DescribeLogs)
     def _describe_logs(self, lane: Lane, request: int, message: m.DescribeLogs) -> m.Message:
         if message.background:
-            return log_figures.described(self.residents.values(), message, self._search_reads.may_read)
-        return log_figures.described(self.residents.values(), message)
+            return log_figures.describe_logs(self.residents.values(), message, self._search_reads.may_read)
+        return log_figures.describe_logs(self.residents.values(), message)
 
     @handles(m.DescribeSyncs)
     def _describe_syncs(self, lane: Lane, request: int, message: m.DescribeSyncs) -> m.Message:
         times = self._syncs.times
-        return m.SyncsDescribed(usual_s=times.usual_s(self.loop.time()), counts=times.counts, total_s=times.total_s)
+        return m.SyncsDescribed(
+            usual_s=times.typical_wait_s(self.loop.time()), counts=times.counts, total_s=times.total_s
+        )
 
     @handles(m.MoveLeader)
-    def _move(self, lane: Lane, request: int, message: m.MoveLeader) -> None:
-        if (resident := self._resident(message)) is not None:
-            resident.move()
+    def _on_move_leader(self, lane: Lane, request: int, message: m.MoveLeader) -> None:
+        if (resident := self._find_resident(message)) is not None:
+            resident.move_to_other_worker()
 
     @handles(m.StopActor)
     def _stop_actor(self, lane: Lane, request: int, message: m.StopActor) -> None:
-        if (resident := self._resident(message)) is not None:
+        if (resident := self._find_resident(message)) is not None:
             self._to_stop[resident] = message.force or self._to_stop.get(resident, False)
-            self._stop_some()
+            self._stop_queued_actors()
 
-    def _resident(self, message: m.StopActor | m.MoveLeader) -> Resident | None:
+    def _find_resident(self, message: m.StopActor | m.MoveLeader) -> Resident | None:
         resident = self.residents.get(message.actor)
         return resident if resident is not None and resident.spec.incarnation == message.incarnation else None
 
-    def _stop_some(self) -> None:
+    def _stop_queued_actors(self) -> None:
         while self._to_stop and self._stopped < STOPS:
             self._stopped += 1
             if self._stopped == STOPS:
-                self.loop.call_soon(self._stop_more)
+                self.loop.call_soon(self._continue_stopping_actors)
             resident, force = self._to_stop.popitem(last=False)
             if force:
                 resident.crash()
             else:
                 resident.stop()
 
-    def _stop_more(self) -> None:
+    def _continue_stopping_actors(self) -> None:
         self._stopped = 0
-        self._stop_some()
+        self._stop_queued_actors()
 
-    def work(self) -> dict[str, m.Work]:
-        return super().work() | {actor: resident.loop.work() for actor, resident in self.residents.items()}
+    def work_metrics(self) -> dict[str, m.Work]:
+        return super().work_metrics() | {
+            actor: resident.loop.work_metrics() for actor, resident in self.residents.items()
+        }
 
     def inject_actor_fault(self, message: m.InjectActorFault) -> bool:
         resident = self.residents.get(message.actor)
@@ -148,12 +152,12 @@ class WorkerShell(Shell):
                 resident.crash()
             case "pause":
                 resident.loop.pause()
-                self.system.pacer.pass_on()
+                self.system.pacer.grant_next_claims()
                 self._paused.add(resident)
             case "resume":
                 resident.loop.resume()
             case "move":
-                resident.move()
+                resident.move_to_other_worker()
             case "restart":
                 resident.stop()
             case "crash":
@@ -165,35 +169,37 @@ class WorkerShell(Shell):
             self._paused.pop().loop.resume()
 
     @handles(m.StartActor)
-    def _start(self, lane: Lane, request: int, message: m.StartActor) -> None:
+    def _on_start_actor(self, lane: Lane, request: int, message: m.StartActor) -> None:
         self._highest = max(self._highest, message.incarnation)
         if self._leaving:
-            self.tell_node(m.ActorExited(actor=message.actor, incarnation=message.incarnation, status=0))
+            self.send_to_node(m.ActorExited(actor=message.actor, incarnation=message.incarnation, status=0))
             return
         if message.actor in self.residents:
             log.warning("start refused actor=%s incarnation=%s", message.actor, message.incarnation)
-            self.tell_node(m.ActorExited(actor=message.actor, incarnation=message.incarnation, status=EXIT_CRASH))
+            self.send_to_node(m.ActorExited(actor=message.actor, incarnation=message.incarnation, status=EXIT_CRASH))
             return
         spec = ActorSpec.decode(message.spec)
         spec = msgspec.structs.replace(spec, incarnation=message.incarnation, config=self.spec.config)
         self._restarts[spec.actor] = message.restarts
         self.residents[spec.actor] = self.make_resident(spec)
-        self._entitle()
+        self._update_process_title()
 
     def make_resident(self, spec: ActorSpec) -> Resident:
         """Start this actor in the process."""
         if self._pool is None:
             self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix="disk")
-            LoadMeter(self.loop, self.residents, self.tell_node, Line(self.system.pacer, self.loop).keep_up)
+            LoadMeter(
+                self.loop, self.residents, self.send_to_node, Line(self.system.pacer, self.loop).add_with_backpressure
+            )
         return Resident(
             spec,
-            self._make,
+            self._create_shell,
             process=self.loop,
             pool=self._pool,
             lane_table=self.system.lane_table,
             pacer=self.system.pacer,
-            on_end=self.ended,
-            on_hung=self._hangs,
+            on_end=self.on_resident_exited,
+            on_hung=self._on_resident_hung,
         )
 
     @cached_property
@@ -201,18 +207,18 @@ class WorkerShell(Shell):
         return SharedSyncs(self.system, others_busy=self._is_busy)
 
     @property
-    def shared(self) -> Shared:
+    def shared_log_services(self) -> Shared:
         """What the logs of this worker share."""
         return Shared(self._syncs, self._open_logs, self._rounds)
 
     def share_metadata(self, system: System) -> None:
-        """Let the actor of this system read the worker's image of the metadata, until ``ended``."""
+        """Let the actor of this system read the worker's image of the metadata, until ``on_resident_exited``."""
         system.metadata = self.system.metadata
 
-    def _make(self, spec: ActorSpec, system: System) -> Shell:
+    def _create_shell(self, spec: ActorSpec, system: System) -> Shell:
         self.share_metadata(system)
         system.disk_space = self.system.disk_space
-        shared = self.shared
+        shared = self.shared_log_services
         match spec:
             case LeaderSpec():
                 # A restarted leader opens its log at once: the last start may have failed at just that.
@@ -226,22 +232,24 @@ class WorkerShell(Shell):
         """Whether an actor has something to do in this turn of the loop."""
         return bool(getattr(self.loop, "_ready", None) or getattr(self.loop, "last_calls", None))
 
-    def _hangs(self, resident: Resident) -> None:
+    def _on_resident_hung(self, resident: Resident) -> None:
         """End the process, for only that makes sure that the actor's threads write nothing later."""
         # The recovery of a large log may take long, and does no harm: the next actor waits until the recovery ends.
-        if self.residents.get(resident.spec.actor) is resident and resident.serves:
+        if self.residents.get(resident.spec.actor) is resident and resident.has_served:
             log.critical("the worker process ends: a thread of %s does not return", resident.spec.actor)
             self.system.exit(EXIT_CRASH)
 
-    def ended(self, resident: Resident, status: int) -> None:
+    def on_resident_exited(self, resident: Resident, status: int) -> None:
         """Nothing of this actor is left: Node may start the next one."""
         spec = resident.spec
         del self.residents[spec.actor]
         self._paused.discard(resident)
-        self.system.metadata.end(resident.loop)
+        self.system.metadata.remove_readers(resident.loop)
         restarts = self._restarts.pop(spec.actor, 0) + 1
         # Without a lane nothing is lost: the next Node gets the list of actors.
-        self.tell_node(m.ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status))
+        self.send_to_node(
+            m.ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status)
+        )
         # Thousands of groups may expire together. Node logs that at a bounded rate.
         usual = logging.DEBUG if isinstance(spec, GroupSpec) and m.UPKEEP in spec.configs else logging.INFO
         log.log(
@@ -251,16 +259,16 @@ class WorkerShell(Shell):
             spec.incarnation,
             _PLAIN_ENDS.get(status, f"status={status}"),
         )
-        self._entitle()
-        if self._leaving and not self._has_served():
+        self._update_process_title()
+        if self._leaving and not self._has_serving_resident():
             self._quiet.set()
 
-    def _entitle(self) -> None:
+    def _update_process_title(self) -> None:
         """Name the process for its actor, if it has only one."""
         if len(self.residents) == 1:
-            self.system.entitle(next(iter(self.residents.values())).spec.title)
+            self.system.set_process_title(next(iter(self.residents.values())).spec.process_title)
         elif len(self.residents) in (0, 2):
-            self.system.entitle(self.spec.title)
+            self.system.set_process_title(self.spec.process_title)
 
     async def stop(self) -> None:
         """End all residents cleanly. A recovery that is under way ends with the process."""
@@ -270,8 +278,8 @@ class WorkerShell(Shell):
         self._quiet.clear()
         for resident in list(self.residents.values()):
             resident.stop()
-        if self._has_served():
+        if self._has_serving_resident():
             await self._quiet.wait()
 
-    def _has_served(self) -> bool:
-        return any(resident.serves for resident in self.residents.values())
+    def _has_serving_resident(self) -> bool:
+        return any(resident.has_served for resident in self.residents.values())

@@ -6,7 +6,7 @@ import contextlib
 import os
 from pathlib import Path
 
-from logeion.host import memory
+from logeion.host import memory_used_bytes
 from tests.harness.actors import Processes
 
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
@@ -65,4 +65,4 @@ def machine_seconds() -> float:
 
 def pss_bytes(root: int) -> int:
     """The proportional set size of the tree: each shared page is divided among the processes that use it."""
-    return memory(tree(root))
+    return memory_used_bytes(tree(root))

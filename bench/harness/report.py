@@ -34,7 +34,7 @@ def machine() -> dict[str, Any]:
         "memory_gib": round(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30),
         "kernel": platform.release(),
         "python": platform.python_version(),
-        "build": builds.available().name,
+        "build": builds.choose_build().name,
         "java": java[0] if java else None,
     }
 
@@ -92,7 +92,7 @@ def ratio(ours: float | None, theirs: float | None) -> float | None:
 
 def build() -> str:
     """What a benchmark measures in its own process is always plain Python."""
-    return f"build: {builds.available()} in nodes, plain in this process"
+    return f"build: {builds.choose_build()} in nodes, plain in this process"
 
 
 def heading(title: str) -> str:

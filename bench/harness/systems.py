@@ -13,7 +13,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 from logeion.actors.runtime import signals
-from logeion.host import living
+from logeion.host import running_pids
 from logeion.launcher import Launcher
 from tests.harness.peers import Peer, Ready, kafka_broker, running, wait_ready
 from tests.harness.polling import until
@@ -30,7 +30,7 @@ def logeion(
     folder.mkdir(parents=True, exist_ok=True)
     command = ["env", f"LOGEION_STORAGE__FLUSH={flush}", f"PYTHONPATH={code}", "PYTHONSAFEPATH=1"]
     command += ["LOGEION_BUILD=plain"] if plain else []
-    command += Launcher(folder).up("--port", str(port), "--admin-port", str(admin_port))
+    command += Launcher(folder).up_command("--port", str(port), "--admin-port", str(admin_port))
     with running("Logeion", version("logeion"), command, port, folder / "logeion.log", ready) as peer:
         yield peer
 
@@ -65,8 +65,8 @@ SYSTEMS: dict[str, Callable[..., AbstractContextManager[Peer]]] = {
 
 def kill_tree(pids: set[int]) -> None:
     """Kills processes that this benchmark started with SIGKILL. Returns when all have ended."""
-    signals.send(pids, signal.SIGKILL)
-    until(lambda: not living(pids), 10.0, lambda: f"the end of {living(pids)}")
+    signals.send_signal(pids, signal.SIGKILL)
+    until(lambda: not running_pids(pids), 10.0, lambda: f"the end of {running_pids(pids)}")
 
 
 def warm_volume(folder: Path, size: int) -> None:

@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 from bench.harness import report
-from logeion.actors.gateway.records.fetch import fetch
+from logeion.actors.gateway.records.fetch import handle_fetch
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.image import BrokerChanged, BrokerRegistered, PartitionChanged, TopicCreated
 from logeion.actors.settings.config import Config
@@ -31,7 +31,7 @@ IN_SESSION = "waits in a session"
 
 def open_session(gateway: GatewayState, request: FetchRequest) -> int:
     """The id of a new session with the partitions of this request."""
-    return Request(gateway, fetch, FetchRequest(session_epoch=0, topics=request.topics)).answers[0].session_id
+    return Request(gateway, handle_fetch, FetchRequest(session_epoch=0, topics=request.topics)).answers[0].session_id
 
 
 async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float]:
@@ -44,7 +44,7 @@ async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float
     ]
     led = {"topic_id": TOPIC, "replicas": [1], "isr": [1], "leader": 1, "leader_epoch": 3, "partition_epoch": 1}
     records += [PartitionChanged(partition=number, **led) for number in range(partitions)]
-    gateway.apply(0, len(records), records, False)
+    gateway.apply_metadata(0, len(records), records, False)
     topic = gateway.cluster.image.topic_by_id(TOPIC)
     assert topic is not None
     (folder / "run").mkdir()
@@ -53,7 +53,7 @@ async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float
         directory = folder / f"many-{number}"
         directory.mkdir()
         StateFile(Files(), str(directory)).write(state(END))
-        link = gateway.partitions.link(topic, number)
+        link = gateway.partitions.get_or_create_link(topic, number)
         leaders.append(await Leader.of(link, state(END)))
         link.source.subscribe()
         leaders[-1].answer(state(END))
@@ -70,7 +70,7 @@ async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float
             began = time.process_time()
             for _ in range(FETCHES):
                 request.session_epoch += name == IN_SESSION
-                reader = Request(gateway, fetch, request, connection=connection)
+                reader = Request(gateway, handle_fetch, request, connection=connection)
                 while not reader.exchange.small and not gateway.partitions.parked_fetches:
                     await asyncio.sleep(0)
                 reader.leave()

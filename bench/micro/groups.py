@@ -332,7 +332,7 @@ def listed(broker: Broker, folder: Path) -> None:
     fill(broker.data / "__consumer_offsets-0", 10_000)
     broker.start()
     asyncio.run(ask_about_groups(broker))
-    _, seconds = re.findall(r"(\d+) groups indexed in ([0-9.]+) s", broker.tail(200))[-1]
+    _, seconds = re.findall(r"(\d+) groups indexed in ([0-9.]+) s", broker.log_tail(200))[-1]
     (pid,) = broker.pids("coordinator __consumer_offsets-0")
     memory = psutil.Process(pid).memory_full_info().uss / 1e6
     print(

@@ -50,7 +50,7 @@ def _fill(directory: Path, segments: int, batch_bytes: int = 1_000_000) -> Log:
     view, header = _batch(batch_bytes)
     while not log.size or len(log.segments) < segments:
         log.append_many([(view, header)] * 4, epoch=log.epoch, now_ms=NOW)
-        if log.unsynced:
+        if log.unsynced_segments:
             log.sync()
     log.advance_high_watermark(log.end_offset)
     return log
@@ -68,7 +68,7 @@ def test_append(benchmark, directory: Path, size: int, flush: str) -> None:  # t
         if flush == "ack":
             log.sync()
         log.advance_high_watermark(log.end_offset)
-        log.watermark.position()
+        log.watermark.file_position()
 
     benchmark.pedantic(run, rounds=300, warmup_rounds=20)
     benchmark.extra_info["MB/s"] = round(header.size / benchmark.stats.stats.median / 1e6)
@@ -106,7 +106,7 @@ def test_view_slice(benchmark, directory: Path, segments: int, where: str) -> No
     """A reader finds the file range of a megabyte by index and batch headers. The records themselves are not read."""
     log = _fill(directory, segments, batch_bytes=16_000)
     view = LogView(directory)
-    segment, position = log.watermark.position()
+    segment, position = log.watermark.file_position()
     step = 7_919 if where == "anywhere" else 0
     state = [0]
 

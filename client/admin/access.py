@@ -12,7 +12,7 @@ import msgspec
 from logeion.wire import apis, scram
 from logeion.wire.errors import ConfigError, ResourceNotFoundError, for_code
 
-from ..acls import Acl, AclFilter, acl_of, fields_of, guess_principal, request_for
+from ..acls import Acl, AclFilter, acl_from_response, build_describe_request, guess_principal, to_wire_fields
 from ..permissions import needs_permission
 from .base import AdminBase
 from .controller import REQUEST
@@ -51,7 +51,7 @@ class Quota(msgspec.Struct, frozen=True):
     """The address that they apply to, if any."""
 
 
-def checked_result(result: Any) -> Any:
+def result_or_raise(result: Any) -> Any:
     """A response or one of its results; raises the error that it has."""
     if result.error_code:
         raise for_code(result.error_code)(result.error_message or "")
@@ -64,7 +64,7 @@ class Access(AdminBase):
     async def users(self) -> list[User]:
         """The users that have SCRAM credentials, sorted by name."""
         with needs_permission("DESCRIBE"):
-            answer = checked_result(
+            answer = result_or_raise(
                 await self._controller.call(DESCRIBE_USERS, apis.DescribeUserScramCredentialsRequest())
             )
         return [
@@ -93,7 +93,7 @@ class Access(AdminBase):
             salt = secrets.token_bytes(SALT_BYTES)
             salted = scram.salted_password(mechanism, password, salt, iterations)
             new = apis.ScramCredentialUpsertion(name, scram.NUMBERS[mechanism], iterations, salt, salted)
-            await self._results(ALTER_USERS, apis.AlterUserScramCredentialsRequest(upsertions=[new]), "results")
+            await self._request_results(ALTER_USERS, apis.AlterUserScramCredentialsRequest(upsertions=[new]), "results")
         for mechanism in set(MECHANISMS) - wanted:
             await self._delete_credential(name, mechanism)
 
@@ -109,21 +109,21 @@ class Access(AdminBase):
         old = apis.ScramCredentialDeletion(name, scram.NUMBERS[mechanism])
         request = apis.AlterUserScramCredentialsRequest(deletions=[old], include_warnings=True)
         try:
-            return await self._results(ALTER_USERS, request, "results")
+            return await self._request_results(ALTER_USERS, request, "results")
         except ResourceNotFoundError:
             return []
 
     async def acls(self, **selection: Unpack[AclFilter]) -> list[Acl]:
         """The selected ACLs, sorted. Raises SecurityDisabledError if the broker has no authorizer."""
-        request = request_for(selection)
+        request = build_describe_request(selection)
         named = request.principal_filter
         found: list[Acl] = []
         # A name with a colon may be a user's name, or a whole principal.
         for principal in {named, named and guess_principal(named)}:
             request.principal_filter = principal
             with needs_permission("DESCRIBE"):
-                answer = checked_result(await self._controller.call(DESCRIBE_ACLS, request))
-            found += [acl_of(resource, entry) for resource in answer.resources for entry in resource.acls]
+                answer = result_or_raise(await self._controller.call(DESCRIBE_ACLS, request))
+            found += [acl_from_response(resource, entry) for resource in answer.resources for entry in resource.acls]
         return sorted(found)
 
     async def create_acls(self, acls: Iterable[Acl]) -> None:
@@ -137,16 +137,16 @@ class Access(AdminBase):
     async def delete_acls(self, acls: Iterable[Acl]) -> list[Acl]:
         """Deletes exactly these ACLs, and returns those that existed. ``acls(…)`` finds ACLs to delete."""
         deleted = []
-        for some in _portions(acls):
-            request = apis.DeleteAclsRequest([apis.DeleteAclsFilter(*fields_of(acl)) for acl in some])
-            results = await self._results(DELETE_ACLS, request, "filter_results")
+        for some in _split_into_batches(acls):
+            request = apis.DeleteAclsRequest([apis.DeleteAclsFilter(*to_wire_fields(acl)) for acl in some])
+            results = await self._request_results(DELETE_ACLS, request, "filter_results")
             deleted += [acl for acl, result in zip(some, results, strict=True) if result.matching_acls]
         return deleted
 
     async def quotas(self) -> list[Quota]:
         """All quotas, sorted by user, client id and address."""
         with needs_permission("DESCRIBE_CONFIGS"):
-            answer = checked_result(await self._controller.call(DESCRIBE_QUOTAS, apis.DescribeClientQuotasRequest()))
+            answer = result_or_raise(await self._controller.call(DESCRIBE_QUOTAS, apis.DescribeClientQuotasRequest()))
         found = []
         for entry in answer.entries or ():
             names = {
@@ -176,25 +176,27 @@ class Access(AdminBase):
         ]
         changes = [apis.QuotaOperation(key, value or 0.0, remove=value is None) for key, value in values.items()]
         request = apis.AlterClientQuotasRequest([apis.QuotaAlteration(entity, changes)])
-        await self._results(ALTER_QUOTAS, request, "entries")
+        await self._request_results(ALTER_QUOTAS, request, "entries")
 
-    async def _results(self, api_key: int, request: apis.Struct, field: str) -> list[Any]:
+    async def _request_results(self, api_key: int, request: apis.Struct, field: str) -> list[Any]:
         """The results in this field of the response; raises the first error. All these changes may be repeated."""
 
-        async def ask() -> list[Any]:
+        async def request_once() -> list[Any]:
             answer = await self._controller.call_once(api_key, request)
             with needs_permission("ALTER_CONFIGS" if api_key == ALTER_QUOTAS else "ALTER"):
-                return [checked_result(result) for result in getattr(answer, field)]
+                return [result_or_raise(result) for result in getattr(answer, field)]
 
-        return await self._cluster.retrying(ask, what=REQUEST)
+        return await self._cluster.retrying(request_once, what=REQUEST)
 
 
 async def create_acls(admin: Access, acls: Iterable[Acl]) -> list[str]:
     """``Admin.create_acls`` for the command and the console: returns the broker's warnings."""
     warnings: set[str] = set()
-    for some in _portions(acls):
-        request = apis.CreateAclsRequest([apis.AclCreation(*fields_of(acl)) for acl in some], include_warnings=True)
-        warnings.update(result.warning for result in await admin._results(CREATE_ACLS, request, "results"))
+    for some in _split_into_batches(acls):
+        request = apis.CreateAclsRequest(
+            [apis.AclCreation(*to_wire_fields(acl)) for acl in some], include_warnings=True
+        )
+        warnings.update(result.warning for result in await admin._request_results(CREATE_ACLS, request, "results"))
     return sorted(warnings - {""})
 
 
@@ -206,6 +208,6 @@ async def delete_user(admin: Access, name: str) -> list[str]:
     return [result.warning for result in results if result.warning]
 
 
-def _portions(acls: Iterable[Acl]) -> list[list[Acl]]:
+def _split_into_batches(acls: Iterable[Acl]) -> list[list[Acl]]:
     once = list(dict.fromkeys(acls))
     return [once[at : at + ACLS_AT_ONCE] for at in range(0, len(once), ACLS_AT_ONCE)]

@@ -16,14 +16,14 @@ from logeion.wire.fields import Struct
 
 from ..arguments import checks_arguments
 from ..net.addresses import Address
-from ..net.cluster import Cluster, lone_cluster
+from ..net.cluster import Cluster, build_standalone_cluster
 from ..net.metadata import TopicInfo
-from ..permissions import name_permission, needs_permission
-from ..settings import ClientSettings, checked
+from ..permissions import add_missing_permission, needs_permission
+from ..settings import ClientSettings, validate_settings
 from ..topics import TopicName, name_of
 from .access import Access
 from .controller import REQUEST
-from .letters import DeadLetter, newest_letters
+from .letters import DeadLetter, newest_dead_letters
 from .mirrors import Mirrors
 from .queues import DEAD_LETTER_TOPIC, Queues
 from .redrive import Redrive, Redriven
@@ -100,7 +100,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
         """
         self._owns_cluster = cluster is None
         if cluster is None:
-            cluster = lone_cluster(checked(ClientSettings, settings, config))
+            cluster = build_standalone_cluster(validate_settings(ClientSettings, settings, config))
         elif not isinstance(cluster, Cluster) or config or settings:
             raise TypeError(SETTINGS_BY_NAME)
         super().__init__(cluster)
@@ -145,14 +145,17 @@ class Admin(Queues, Access, Transactions, Mirrors):
             name=name,
             num_partitions=partitions,
             replication_factor=replication_factor,
-            configs=[apis.CreatableTopicConfig(name=key, value=_text(value)) for key, value in (configs or {}).items()],
+            configs=[
+                apis.CreatableTopicConfig(name=key, value=_format_config_value(value))
+                for key, value in (configs or {}).items()
+            ],
         )
         request = apis.CreateTopicsRequest(
             topics=[topic], timeout_ms=self._controller.timeout_ms, validate_only=validate_only
         )
         try:
             with needs_permission("CREATE", topic=name):
-                await self._change(
+                await self._send_change_request(
                     CREATE_TOPICS,
                     request,
                     lambda answer: cast(apis.CreateTopicsResponse, answer).topics,
@@ -164,7 +167,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
         if not validate_only:
             # The right to create a topic does not include the right to describe it.
             with contextlib.suppress(errors.TopicAuthorizationFailedError):
-                await self._cluster.retrying(lambda: self._led(name), what=f"leaders of {name!r}")
+                await self._cluster.retrying(lambda: self._require_partition_leaders(name), what=f"leaders of {name!r}")
 
     async def delete_topic(self, name: TopicName) -> None:
         """Deletes a topic and its records. Raises UnknownTopicOrPartitionError."""
@@ -173,7 +176,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
             topics=[apis.DeleteTopicState(name=name)], topic_names=[name], timeout_ms=self._controller.timeout_ms
         )
         with needs_permission("DELETE", topic=name):
-            await self._change(
+            await self._send_change_request(
                 DELETE_TOPICS,
                 request,
                 lambda answer: cast(apis.DeleteTopicsResponse, answer).responses,
@@ -190,7 +193,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
         topic = apis.CreatePartitionsTopic(name=name, count=partitions, assignments=None)
         request = apis.CreatePartitionsRequest(topics=[topic], timeout_ms=self._controller.timeout_ms)
         with needs_permission("ALTER", topic=name):
-            await self._change(
+            await self._send_change_request(
                 CREATE_PARTITIONS,
                 request,
                 lambda answer: cast(apis.CreatePartitionsResponse, answer).results,
@@ -211,16 +214,16 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
     async def topic_configs(self, name: TopicName, *, node: int | None = None) -> list[ConfigValue]:
         """The topic's settings, sorted by name, as broker ``node`` or any broker knows them."""
-        return await configs_of(self._cluster, TOPIC_RESOURCE, name_of(name), None, node)
+        return await describe_configs(self._cluster, TOPIC_RESOURCE, name_of(name), None, node)
 
     async def broker_configs(self, node: int, keys: Iterable[str] | None = None) -> list[ConfigValue]:
         """The settings of broker ``node``, sorted by name: those in ``keys``, or all. That broker itself is asked."""
-        return await configs_of(self._cluster, BROKER_RESOURCE, str(node), keys, node)
+        return await describe_configs(self._cluster, BROKER_RESOURCE, str(node), keys, node)
 
     async def losses(self) -> dict[str, str]:
         """The losses of data that no operator has acknowledged, by partition or node. Other brokers know of none."""
         try:
-            found = await configs_of(self._cluster, BROKER_RESOURCE, LOSSES, None)
+            found = await describe_configs(self._cluster, BROKER_RESOURCE, LOSSES, None)
         except errors.InvalidRequestError:
             return {}
         return {
@@ -229,14 +232,14 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
     async def acknowledge_losses(self, subjects: Iterable[str]) -> None:
         """Takes these keys of ``losses`` out of the cluster's health and alerts."""
-        await self._alter(BROKER_RESOURCE, LOSSES, None, subjects, "the cluster's losses")
+        await self._alter_configs(BROKER_RESOURCE, LOSSES, None, subjects, "the cluster's losses")
 
     async def alter_topic(
         self, name: TopicName, *, set_values: Configs | None = None, unset: Iterable[str] = ()
     ) -> None:
         """Sets some settings of a topic and resets others to their defaults (KIP-339). Raises InvalidConfigError."""
         name = name_of(name)
-        await self._alter(TOPIC_RESOURCE, name, set_values, unset, f"topic {name!r}")
+        await self._alter_configs(TOPIC_RESOURCE, name, set_values, unset, f"topic {name!r}")
 
     async def delete_records(self, topic: TopicName, partition: int, before: int) -> int:
         """Deletes the records below offset ``before`` (-1: the high watermark). Returns the new log start offset."""
@@ -246,11 +249,11 @@ class Admin(Queues, Access, Transactions, Mirrors):
         )
         request = apis.DeleteRecordsRequest(topics=[wanted], timeout_ms=self._controller.timeout_ms)
 
-        async def ask() -> int:
+        async def request_delete_records() -> int:
             await self._cluster.topic(topic)
             node = self._cluster.metadata.leader(topic, partition)
             answer = cast(apis.DeleteRecordsResponse, await self._cluster.call(DELETE_RECORDS, request, node=node))
-            entry = _only(_only(answer.topics).partitions)
+            entry = _single_result(_single_result(answer.topics).partitions)
             if entry.error_code:
                 raise errors.for_code(entry.error_code)(
                     f"{topic}[{partition}]: records before {before} cannot be deleted"
@@ -258,7 +261,9 @@ class Admin(Queues, Access, Transactions, Mirrors):
             return entry.low_watermark
 
         with needs_permission("DELETE", topic=topic):
-            return await self._cluster.retrying(ask, what=f"deleting records of {topic}[{partition}]")
+            return await self._cluster.retrying(
+                request_delete_records, what=f"deleting records of {topic}[{partition}]"
+            )
 
     async def cluster(self) -> ClusterInfo:
         """The cluster's id, controller and current brokers."""
@@ -277,11 +282,11 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
     async def queue_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
         """The queue's settings, sorted by name, as broker ``node`` or any broker knows them."""
-        return await configs_of(self._cluster, GROUP_RESOURCE, name, None, node)
+        return await describe_configs(self._cluster, GROUP_RESOURCE, name, None, node)
 
     async def alter_queue(self, name: str, *, set_values: Configs | None = None, unset: Iterable[str] = ()) -> None:
         """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
-        await self._alter(GROUP_RESOURCE, name, set_values, unset, f"queue {name!r}")
+        await self._alter_configs(GROUP_RESOURCE, name, set_values, unset, f"queue {name!r}")
 
     async def dead_letters(self, name: str, *, limit: int = 100) -> list[DeadLetter]:
         """The queue's newest dead letters, the newest first, with why each job died. Raises ConfigError.
@@ -290,7 +295,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
         """
         if limit < 1:
             raise errors.ConfigError(f"limit={limit!r}: must be at least 1")
-        return await newest_letters(self._cluster, name, await self._letters_topic(name), limit)
+        return await newest_dead_letters(self._cluster, name, await self._dead_letter_topic(name), limit)
 
     async def redrive_queue(
         self, name: str, *, to: TopicName | None = None, limit: int | None = None, dry_run: bool = False
@@ -307,11 +312,11 @@ class Admin(Queues, Access, Transactions, Mirrors):
         error says how to skip it. After such a stop or an interruption, up to 500 jobs may be sent twice.
         """
         to = None if to is None else name_of(to)
-        letters = await self._letters_topic(name)
+        letters = await self._dead_letter_topic(name)
         topics = {where.topic for where in await self.queue_backlog(name)}
         return await Redrive(self._cluster, name, letters, topics, to).run(limit, dry_run=dry_run)
 
-    async def _letters_topic(self, name: str) -> str:
+    async def _dead_letter_topic(self, name: str) -> str:
         letters = next(
             (setting.value for setting in await self.queue_configs(name) if setting.name == DEAD_LETTER_TOPIC), None
         )
@@ -321,30 +326,32 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
     # The requests about topics and settings
 
-    async def _alter(self, kind: int, name: str, set_values: Configs | None, unset: Iterable[str], about: str) -> None:
+    async def _alter_configs(
+        self, kind: int, name: str, set_values: Configs | None, unset: Iterable[str], about: str
+    ) -> None:
         changes = [
-            apis.IncrementalAlterableConfig(name=key, config_operation=SET, value=_text(value))
+            apis.IncrementalAlterableConfig(name=key, config_operation=SET, value=_format_config_value(value))
             for key, value in (set_values or {}).items()
         ]
         changes += [apis.IncrementalAlterableConfig(name=key, config_operation=DELETE, value=None) for key in unset]
         resource = apis.IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=changes)
         request = apis.IncrementalAlterConfigsRequest(resources=[resource])
         try:
-            await self._change(
+            await self._send_change_request(
                 INCREMENTAL_ALTER_CONFIGS,
                 request,
                 lambda answer: cast(apis.IncrementalAlterConfigsResponse, answer).responses,
                 about,
             )
         except errors.KafkaError as error:
-            raise name_config_permission(error, resource) from None
+            raise add_config_permission_hint(error, resource) from None
 
-    async def _led(self, name: str) -> None:
+    async def _require_partition_leaders(self, name: str) -> None:
         info = await self._cluster.topic(name, fresh=True)
         for partition in info.partitions:
             self._cluster.metadata.leader(name, partition.index)
 
-    async def _change(
+    async def _send_change_request(
         self, api_key: int, request: Struct, entries: Callable[[Struct], Sequence[object]], about: str
     ) -> None:
         """Sends a change and raises the error of the answer's only entry.
@@ -352,21 +359,23 @@ class Admin(Queues, Access, Transactions, Mirrors):
         That error is retried only if the controller has moved or is busy.
         """
 
-        async def ask() -> errors.KafkaError | None:
+        async def request_once() -> errors.KafkaError | None:
             try:
-                _raise_for(_only(list(entries(await self._controller.call_once(api_key, request)))), about)
+                _raise_if_error(
+                    _single_result(list(entries(await self._controller.call_once(api_key, request)))), about
+                )
             except (errors.NotControllerError, errors.ThrottlingQuotaExceededError):
                 raise
             except errors.KafkaError as error:
                 return error  # returned, so that ``retrying`` does not retry it even if it is retriable
             return None
 
-        refused = await self._cluster.retrying(ask, what=REQUEST)
+        refused = await self._cluster.retrying(request_once, what=REQUEST)
         if refused is not None:
             raise refused
 
 
-async def configs_of(
+async def describe_configs(
     cluster: Cluster, kind: int, name: str, keys: Iterable[str] | None, node: int | None = None
 ) -> list[ConfigValue]:
     """The settings of one resource, sorted by name, as broker ``node`` or any broker knows them."""
@@ -375,39 +384,39 @@ async def configs_of(
     request = apis.DescribeConfigsRequest(resources=[resource])
     # Not retried: a missing topic is reported, not waited for.
     answer = cast(apis.DescribeConfigsResponse, await cluster.call(DESCRIBE_CONFIGS, request, node=node))
-    result = _only(answer.results)
+    result = _single_result(answer.results)
     with needs_permission("DESCRIBE_CONFIGS", topic=name, group=name):
-        _raise_for(result, f"configuration of {name!r}")
+        _raise_if_error(result, f"configuration of {name!r}")
     return [
         ConfigValue(c.name, c.value, SOURCES.get(c.config_source, "unknown"), c.read_only, c.is_sensitive)
         for c in sorted(result.configs, key=lambda c: c.name)
     ]
 
 
-def name_config_permission(
+def add_config_permission_hint(
     error: errors.KafkaError, resource: apis.IncrementalAlterConfigsResource
 ) -> errors.KafkaError:
-    """``name_permission`` for a change of settings. A queue's new dead-letter topic needs a permission too."""
+    """``add_missing_permission`` for a change of settings. A queue's new dead-letter topic needs a permission too."""
     if resource.resource_type == GROUP_RESOURCE and isinstance(error, errors.TopicAuthorizationFailedError):
         topics = tuple(config.value for config in resource.configs if config.name == DEAD_LETTER_TOPIC and config.value)
-        return name_permission(error, "WRITE", topic=topics)
-    return name_permission(error, "ALTER_CONFIGS", topic=resource.resource_name, group=resource.resource_name)
+        return add_missing_permission(error, "WRITE", topic=topics)
+    return add_missing_permission(error, "ALTER_CONFIGS", topic=resource.resource_name, group=resource.resource_name)
 
 
-def _text(value: object) -> str:
+def _format_config_value(value: object) -> str:
     """A setting's value as Kafka writes it."""
     if isinstance(value, float) and value.is_integer():
         value = int(value)
     return value if isinstance(value, str) else str(value).lower()
 
 
-def _only(entries: list[R]) -> R:
+def _single_result(entries: list[R]) -> R:
     if len(entries) != 1:
         raise errors.UnknownServerError(f"the broker sent {len(entries)} results for 1 request")
     return entries[0]
 
 
-def _raise_for(answer: object, about: str) -> None:
+def _raise_if_error(answer: object, about: str) -> None:
     entry = cast(_Answer, answer)
     if entry.error_code:
         kind: type[errors.KafkaError] = errors.for_code(entry.error_code)

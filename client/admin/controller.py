@@ -31,7 +31,7 @@ class Controller:
         return known.controller_id if self._node is None and known.controller_id in known.brokers else self._node
 
     async def call(self, api_key: int, request: Struct, what: str = REQUEST) -> Struct:
-        """The answer to a request, which is retried as ``retries.advise`` says. ``what`` names it in errors."""
+        """The answer to a request, which is retried as ``retries.retry_advice`` says. ``what`` names it in errors."""
         return await self._cluster.retrying(lambda: self.call_once(api_key, request), what=what)
 
     async def call_once(self, api_key: int, request: Struct) -> Struct:

@@ -16,7 +16,7 @@ from ..net.cluster import PATIENCE_S, Cluster
 T = TypeVar("T")
 
 
-async def again_if_a_broker_leaves(cluster: Cluster, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def retry_if_broker_leaves(cluster: Cluster, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """The result of ``work``, which must be safe to repeat.
 
     Metadata lists a dead broker until it is fenced. Work that chose this broker fails, or keeps retrying.
@@ -24,7 +24,7 @@ async def again_if_a_broker_leaves(cluster: Cluster, work: Callable[[], Coroutin
     """
     until = clock.now() + cluster.deadline_s
     while clock.now() < until:
-        departure = asyncio.create_task(_departure(cluster, set(cluster.metadata.brokers)))
+        departure = asyncio.create_task(_wait_for_broker_to_leave(cluster, set(cluster.metadata.brokers)))
         attempt = asyncio.create_task(work())
         try:
             await asyncio.wait([attempt, departure], return_when=asyncio.FIRST_COMPLETED)
@@ -34,7 +34,7 @@ async def again_if_a_broker_leaves(cluster: Cluster, work: Callable[[], Coroutin
         except (ConnectError, ConnectionLostError):
             if clock.now() + PATIENCE_S >= until:
                 raise
-            await clock.first_done([departure], PATIENCE_S)
+            await clock.wait_first_done([departure], PATIENCE_S)
         finally:
             attempt.cancel()
             departure.cancel()
@@ -42,7 +42,7 @@ async def again_if_a_broker_leaves(cluster: Cluster, work: Callable[[], Coroutin
     return await work()
 
 
-async def _departure(cluster: Cluster, brokers: set[int]) -> None:
+async def _wait_for_broker_to_leave(cluster: Cluster, brokers: set[int]) -> None:
     while brokers <= cluster.metadata.brokers.keys():
         await clock.sleep(PATIENCE_S / 2)
         with contextlib.suppress(LogeionError):

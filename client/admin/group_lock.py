@@ -44,11 +44,11 @@ class GroupLock:
         self._session_ms = SESSION_MS
 
     @contextlib.asynccontextmanager
-    async def held(self) -> AsyncIterator[None]:
+    async def hold(self) -> AsyncIterator[None]:
         """Raises GroupHeldError if another program holds the group."""
         try:
-            await self._join_within_limits()
-            heartbeats = asyncio.create_task(self._keep())
+            await self._join_with_allowed_timeout()
+            heartbeats = asyncio.create_task(self._send_heartbeats())
             try:
                 yield
             finally:
@@ -68,7 +68,7 @@ class GroupLock:
         )
         about = f"{where.topic}[{where.partition}] of group {self._group!r}"
         try:
-            await self._coordinator.ask(
+            await self._coordinator.send_request(
                 OFFSET_COMMIT, request, lambda answer: [(answer.topics[0].partitions[0].error_code, about)]
             )
         except _LOST as error:
@@ -77,7 +77,7 @@ class GroupLock:
                 "start it again",
             ) from error
 
-    async def _join_within_limits(self) -> None:
+    async def _join_with_allowed_timeout(self) -> None:
         for next_ms in OTHER_SESSIONS_MS:
             try:
                 return await self._join()
@@ -95,16 +95,16 @@ class GroupLock:
             protocols=[apis.JoinGroupRequestProtocol(name=protocol, metadata=_NO_TOPICS)],
         )
 
-        def codes(answer: apis.JoinGroupResponse) -> list[tuple[int, str]]:
+        def on_join_response(answer: apis.JoinGroupResponse) -> list[tuple[int, str]]:
             self._member, self._generation = answer.member_id or self._member, answer.generation_id
             return [(answer.error_code, f"joining group {self._group!r}")]
 
         try:
             try:
-                await self._coordinator.ask(JOIN_GROUP, request, codes)
+                await self._coordinator.send_request(JOIN_GROUP, request, on_join_response)
             except errors.MemberIdRequiredError:
                 request.member_id = self._member
-                await self._coordinator.ask(JOIN_GROUP, request, codes)
+                await self._coordinator.send_request(JOIN_GROUP, request, on_join_response)
         except errors.InconsistentGroupProtocolError:
             raise GroupHeldError(
                 f"another {self._what} is running: group {self._group!r} has a member",
@@ -118,14 +118,14 @@ class GroupLock:
             protocol_name=protocol,
             assignments=[apis.SyncGroupRequestAssignment(member_id=self._member, assignment=_NO_TOPICS)],
         )
-        await self._coordinator.ask(SYNC_GROUP, sync)
+        await self._coordinator.send_request(SYNC_GROUP, sync)
 
-    async def _keep(self) -> None:
+    async def _send_heartbeats(self) -> None:
         request = apis.HeartbeatRequest(group_id=self._group, generation_id=self._generation, member_id=self._member)
         while True:
             await clock.sleep(HEARTBEAT_S)
             with contextlib.suppress(errors.LogeionError):  # the next commit reports a lost group
-                await self._coordinator.ask(HEARTBEAT, request)
+                await self._coordinator.send_request(HEARTBEAT, request)
 
     async def _leave(self) -> None:
         if not self._member:
@@ -135,4 +135,4 @@ class GroupLock:
         )
         with contextlib.suppress(errors.LogeionError, TimeoutError):  # the session ends by itself
             async with clock.timeout(LEAVE_S):
-                await Coordinator(self._cluster, GROUP, self._group).ask(LEAVE_GROUP, request)
+                await Coordinator(self._cluster, GROUP, self._group).send_request(LEAVE_GROUP, request)

@@ -12,9 +12,9 @@ from logeion.wire.errors import GroupIdNotFoundError, KafkaError, UnsupportedVer
 
 from ..consumer.assignors import decode_assignment
 from ..consumer.group_offsets import CommittedOffset as CommittedOffset  # pickles of release 0.2.0 name it here
-from ..errors import refusal
-from ..permissions import name_permission
-from ..positions import TopicPartition, by_topic
+from ..errors import error_from_code
+from ..permissions import add_missing_permission
+from ..positions import TopicPartition, partitions_by_topic
 from .base import AdminBase
 
 DESCRIBE_GROUPS, LIST_GROUPS, DELETE_GROUPS, OFFSET_DELETE, CONSUMER_GROUP_DESCRIBE = 15, 16, 42, 47, 69
@@ -37,7 +37,7 @@ class GroupListing(msgspec.Struct, frozen=True):
     """Whether the group has had no member and no commit for over seven days. Only Logeion tells that."""
 
 
-def without_many_idle(groups: list[GroupListing]) -> list[GroupListing]:
+def omit_idle_if_many(groups: list[GroupListing]) -> list[GroupListing]:
     """The groups that an overview shows: the idle ones only if they are few."""
     used = [group for group in groups if not group.idle]
     return used if len(groups) - len(used) > IDLE_SHOWN else groups
@@ -81,7 +81,7 @@ class Groups(AdminBase):
     async def groups(self) -> list[GroupListing]:
         """The consumer groups of all brokers, sorted by name."""
 
-        async def ask() -> list[GroupListing]:
+        async def list_from_all_brokers() -> list[GroupListing]:
             await self._cluster.refresh(())
             found, request = {}, apis.ListGroupsRequest(include_idle=True)
             for node in self._cluster.metadata.brokers:
@@ -98,15 +98,15 @@ class Groups(AdminBase):
                     )
             return [found[group] for group in sorted(found)]
 
-        return await self._cluster.retrying(ask, what="the list of groups")
+        return await self._cluster.retrying(list_from_all_brokers, what="the list of groups")
 
     async def group(self, name: str) -> GroupInfo:
         """One group with its members. Raises GroupIdNotFoundError."""
         request = apis.DescribeGroupsRequest(groups=[name])
-        answer = await self._group_calls.ask(name, DESCRIBE_GROUPS, request, apis.DescribeGroupsResponse)
+        answer = await self._group_calls.call_coordinator(name, DESCRIBE_GROUPS, request, apis.DescribeGroupsResponse)
         found = answer.groups[0]
         if found.error_code and found.error_code != GroupIdNotFoundError.code:
-            raise name_permission(for_code(found.error_code)(f"group {name!r}"), "DESCRIBE", group=name)
+            raise add_missing_permission(for_code(found.error_code)(f"group {name!r}"), "DESCRIBE", group=name)
         if not found.error_code and found.group_state != "Dead":
             return GroupInfo(
                 name,
@@ -120,17 +120,19 @@ class Groups(AdminBase):
                         member.group_instance_id,
                         member.client_id,
                         member.client_host,
-                        _assigned(bytes(member.member_assignment)) if found.protocol_type == "consumer" else [],
+                        _decode_assigned_partitions(bytes(member.member_assignment))
+                        if found.protocol_type == "consumer"
+                        else [],
                     )
                     for member in found.members
                 ],
             )
-        return await self._describe_consumer(name)
+        return await self._describe_consumer_group(name)
 
-    async def _describe_consumer(self, group: str) -> GroupInfo:
+    async def _describe_consumer_group(self, group: str) -> GroupInfo:
         request = apis.ConsumerGroupDescribeRequest(group_ids=[group])
         try:
-            answer = await self._group_calls.ask(
+            answer = await self._group_calls.call_coordinator(
                 group, CONSUMER_GROUP_DESCRIBE, request, apis.ConsumerGroupDescribeResponse
             )
         except UnsupportedVersionError as error:
@@ -138,7 +140,7 @@ class Groups(AdminBase):
             raise GroupIdNotFoundError(f"there is no group {group!r}") from error
         found = answer.groups[0]
         if found.error_code:
-            raise name_permission(_refusal(found.error_code, group), "DESCRIBE", group=group)
+            raise add_missing_permission(_group_error(found.error_code, group), "DESCRIBE", group=group)
         return GroupInfo(
             group,
             "consumer",
@@ -176,32 +178,32 @@ class Groups(AdminBase):
         """
         topics = [
             apis.OffsetDeleteRequestTopic(topic, [apis.OffsetDeleteRequestPartition(index) for index in indexes])
-            for topic, indexes in by_topic(partitions).items()
+            for topic, indexes in partitions_by_topic(partitions).items()
         ]
         request = apis.OffsetDeleteRequest(name, topics)
-        answer = await self._group_calls.ask(name, OFFSET_DELETE, request, apis.OffsetDeleteResponse)
+        answer = await self._group_calls.call_coordinator(name, OFFSET_DELETE, request, apis.OffsetDeleteResponse)
         if answer.error_code:
-            raise name_permission(_refusal(answer.error_code, name), "DELETE", group=name)
+            raise add_missing_permission(_group_error(answer.error_code, name), "DELETE", group=name)
         rows = [(topic.name, row) for topic in answer.topics for row in topic.partitions]
         for topic, row in rows:
             if row.error_code:
                 done = f"{sum(not other.error_code for _, other in rows)} of {len(rows)} offsets are deleted"
-                refused = refusal(row.error_code, f"{topic}[{row.partition_index}] of group {name!r} ({done})")
-                raise name_permission(refused, "READ", topic=topic)
+                refused = error_from_code(row.error_code, f"{topic}[{row.partition_index}] of group {name!r} ({done})")
+                raise add_missing_permission(refused, "READ", topic=topic)
 
     async def delete_group(self, name: str) -> None:
         """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
         request = apis.DeleteGroupsRequest(groups_names=[name])
-        answer = await self._group_calls.ask(name, DELETE_GROUPS, request, apis.DeleteGroupsResponse)
+        answer = await self._group_calls.call_coordinator(name, DELETE_GROUPS, request, apis.DeleteGroupsResponse)
         if code := answer.results[0].error_code:
-            raise name_permission(_refusal(code, name), "DELETE", group=name)
+            raise add_missing_permission(_group_error(code, name), "DELETE", group=name)
 
 
-def _refusal(code: int, group: str) -> KafkaError:
+def _group_error(code: int, group: str) -> KafkaError:
     return for_code(code)(f"there is no group {group!r}" if code == GroupIdNotFoundError.code else f"group {group!r}")
 
 
-def _assigned(data: bytes) -> list[TopicPartition]:
+def _decode_assigned_partitions(data: bytes) -> list[TopicPartition]:
     """The partitions of a consumer's assignment; empty for any other format."""
     try:
         return decode_assignment(data)

@@ -27,9 +27,9 @@ class Stalled(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         if self.state.leader < 0:
-            return f"{_name(self.state)} has no leader"
+            return f"{_format_partition(self.state)} has no leader"
         cause = _CAUSES.get(self.error, f"does not serve ({self.error})")
-        return f"{_name(self.state)} takes no records: the leader on node {self.state.leader} {cause}"
+        return f"{_format_partition(self.state)} takes no records: the leader on node {self.state.leader} {cause}"
 
 
 class Health(msgspec.Struct, frozen=True):
@@ -95,7 +95,10 @@ class Health(msgspec.Struct, frozen=True):
             for node in self.nodes
             if node.node in self.silent
         ]
-        found += [f"{_name(partition)} has no leader{self._awaited(partition)}" for partition in self.offline]
+        found += [
+            f"{_format_partition(partition)} has no leader{self._format_leaderless_hint(partition)}"
+            for partition in self.offline
+        ]
         found += map(str, self.stalled)
         found += [
             f"node {node} has a full disk (storage.reserve_bytes): delete records or topics, or enlarge the disk"
@@ -103,19 +106,19 @@ class Health(msgspec.Struct, frozen=True):
             if all(stalled.state.leader != node for stalled in self.stalled)
         ]
         found += [
-            f"{_name(partition)} refuses acks=all: {_in_sync(partition)}"
+            f"{_format_partition(partition)} refuses acks=all: {_format_isr(partition)}"
             for partition in self.under_min_isr
             if partition.leader >= 0
         ]
         refusing = {(partition.topic, partition.partition) for partition in self.under_min_isr}
         found += [
-            f"{_name(partition)} is under-replicated: {_in_sync(partition)}"
+            f"{_format_partition(partition)} is under-replicated: {_format_isr(partition)}"
             for partition in self.under_replicated
             if partition.leader >= 0 and (partition.topic, partition.partition) not in refusing
         ]
         return [*found, *map(str, self.hanging), *self.tiering, *self.mirrors]
 
-    def _awaited(self, state: PartitionState) -> str:
+    def _format_leaderless_hint(self, state: PartitionState) -> str:
         """Which nodes a partition without a leader waits for, and how to go on without them."""
         running = {node.node for node in self.nodes if not node.fenced}
         away = [str(node) for node in state.eligible or () if node not in running]
@@ -127,7 +130,7 @@ class Health(msgspec.Struct, frozen=True):
         )
 
 
-def judge(
+def evaluate_health(
     cluster: ClusterState,
     controller: int | None,
     partitions: Sequence[PartitionState],
@@ -141,7 +144,7 @@ def judge(
     and partition. ``silent`` are the nodes that did not answer, though they should.
     """
 
-    def wanted(partition: PartitionState) -> int:
+    def expected_isr_size(partition: PartitionState) -> int:
         return len(partition.replicas) - adding.get((partition.topic, partition.partition), 0)
 
     return Health(
@@ -158,17 +161,19 @@ def judge(
             for partition in partitions
             if len(partition.in_sync) < min(min_in_sync.get(partition.topic, 1), len(partition.replicas))
         ),
-        under_replicated=tuple(partition for partition in partitions if len(partition.in_sync) < wanted(partition)),
+        under_replicated=tuple(
+            partition for partition in partitions if len(partition.in_sync) < expected_isr_size(partition)
+        ),
     )
 
 
-def _in_sync(partition: PartitionState) -> str:
-    return f"in sync {_nodes(partition.in_sync)} of replicas {_nodes(partition.replicas)}"
+def _format_isr(partition: PartitionState) -> str:
+    return f"in sync {_format_node_ids(partition.in_sync)} of replicas {_format_node_ids(partition.replicas)}"
 
 
-def _name(partition: PartitionState) -> str:
+def _format_partition(partition: PartitionState) -> str:
     return f"{partition.topic}-{partition.partition}"
 
 
-def _nodes(nodes: Sequence[int]) -> str:
+def _format_node_ids(nodes: Sequence[int]) -> str:
     return ",".join(map(str, nodes)) or "none"

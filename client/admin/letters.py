@@ -8,14 +8,14 @@ from collections import deque
 import msgspec
 
 from logeion.wire.errors import GroupAuthorizationFailedError, OffsetOutOfRangeError
-from logeion.wire.reasons import one_line
+from logeion.wire.reasons import to_printable_line
 from logeion.wire.records import Record
 
 from ..consumer.group_offsets import GroupOffsets
-from ..consumer.scan import Scan, for_each
+from ..consumer.scan import Scan, for_each_concurrently
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
-from .redrive import LETTER_PREFIX, Unpack, letter_of, logs_of, progress_group, unpacked
+from .redrive import LETTER_PREFIX, Unpack, decode_batch, fetch_offset_ranges, parse_dead_letter, progress_group_id
 
 # Queues may share a topic. The search in a partition ends after ``OTHERS_MAX`` offsets without a letter of this queue.
 OTHERS_MAX = 10_000
@@ -64,16 +64,16 @@ class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
     """The letter's own offset."""
 
 
-async def newest_letters(
-    cluster: Cluster, queue: str, topic: str, limit: int, unpack: Unpack = unpacked
+async def newest_dead_letters(
+    cluster: Cluster, queue: str, topic: str, limit: int, unpack: Unpack = decode_batch
 ) -> list[DeadLetter]:
     """At most ``limit`` letters of the queue in this topic, the newest first. Raises LogeionError."""
-    logs, done = await logs_of(cluster, topic), None
+    logs, done = await fetch_offset_ranges(cluster, topic), None
     with contextlib.suppress(GroupAuthorizationFailedError):
-        done = await GroupOffsets(cluster).offsets(progress_group(queue))
+        done = await GroupOffsets(cluster).offsets(progress_group_id(queue))
     found: list[DeadLetter] = []
 
-    async def search(where: TopicPartition) -> None:
+    async def scan_partition(where: TopicPartition) -> None:
         scan = Scan(cluster, where, (await cluster.topic(topic)).topic_id, committed=False)
         start, _, end = logs[where]
         sent_below = None if done is None else done.get(where, 0) if done.get(where, 0) <= end else 0
@@ -83,7 +83,9 @@ async def newest_letters(
                 first, some = max(start, end - window), deque[DeadLetter](maxlen=lacking)
                 async for header, batch, shown in scan.batches(first, end):
                     for record in unpack(batch, header) if shown else ():
-                        if first <= record.offset < end and (letter := _described(record, queue, where, sent_below)):
+                        if first <= record.offset < end and (
+                            letter := _parse_dead_letter(record, queue, where, sent_below)
+                        ):
                             some.append(letter)
                 found.extend(some)
                 found.sort(key=lambda letter: (-letter.timestamp_ms, letter.letter_partition, -letter.letter_offset))
@@ -91,12 +93,12 @@ async def newest_letters(
                 oldest = some[0].letter_offset if some else oldest
                 lacking, end, window = lacking - len(some), first, min(4 * window, OTHERS_MAX)
 
-    await for_each(logs, search)
+    await for_each_concurrently(logs, scan_partition)
     return found
 
 
-def _described(record: Record, queue: str, where: TopicPartition, sent_below: int | None) -> DeadLetter | None:
-    if (letter := letter_of(record, queue)) is None:
+def _parse_dead_letter(record: Record, queue: str, where: TopicPartition, sent_below: int | None) -> DeadLetter | None:
+    if (letter := parse_dead_letter(record, queue)) is None:
         return None
     # The broker's headers begin with the topic. Those before it are the job's own, and may have the same names.
     notes: dict[str, bytes | None] = {}
@@ -105,22 +107,22 @@ def _described(record: Record, queue: str, where: TopicPartition, sent_below: in
             notes.clear()
         notes[name] = value
 
-    def text(name: str) -> str:
-        return one_line((notes.get(LETTER_PREFIX + name) or b"").decode(errors="replace"))
+    def header_text(name: str) -> str:
+        return to_printable_line((notes.get(LETTER_PREFIX + name) or b"").decode(errors="replace"))
 
-    def number(name: str) -> int | None:
-        return int(text(name)) if text(name).isdecimal() else None
+    def header_int(name: str) -> int | None:
+        return int(header_text(name)) if header_text(name).isdecimal() else None
 
     return DeadLetter(
-        topic=one_line(letter.place.topic),
+        topic=to_printable_line(letter.place.topic),
         partition=letter.place.partition,
         offset=letter.offset,
         timestamp_ms=record.timestamp,
-        delivery_count=number("delivery.count"),
-        message=text("message"),
-        exception=text("exception"),
-        reason=text("reason"),
-        reason_delivery_count=number("reason.delivery.count"),
+        delivery_count=header_int("delivery.count"),
+        message=header_text("message"),
+        exception=header_text("exception"),
+        reason=header_text("reason"),
+        reason_delivery_count=header_int("reason.delivery.count"),
         redriven=None if sent_below is None else record.offset < sent_below,
         letter_topic=where.topic,
         letter_partition=where.partition,

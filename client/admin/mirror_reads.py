@@ -10,11 +10,11 @@ from logeion.wire import apis, errors
 from logeion.wire.mirrors import MirrorDefinition
 
 from ..consumer.consumer import list_offsets
-from ..errors import ClientError, refusal
+from ..errors import ClientError, error_from_code
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
-from ..permissions import name_permission
-from ..positions import TopicPartition, by_topic
+from ..permissions import add_missing_permission
+from ..positions import TopicPartition, partitions_by_topic
 from .admin import CREATE_TOPICS, DESCRIBE_CONFIGS, SOURCES, TOPIC_RESOURCE, Admin
 from .mirror_rules import TopicState, is_selected
 
@@ -56,8 +56,8 @@ async def topic_states(
         for topic in asked:
             result = results.get(topic.name, apis.DescribeConfigsResult(errors.UnknownServerError.code))
             if result.error_code:
-                failed[topic.name] = name_permission(
-                    refusal(result.error_code, f"DescribeConfigs of {topic.name}", result.error_message),
+                failed[topic.name] = add_missing_permission(
+                    error_from_code(result.error_code, f"DescribeConfigs of {topic.name}", result.error_message),
                     "DESCRIBE_CONFIGS",
                     topic=topic.name,
                 )
@@ -77,7 +77,7 @@ def partitions_of(topics: Iterable[TopicState]) -> list[TopicPartition]:
     return [TopicPartition(topic.name, index) for topic in topics for index in range(topic.partitions)]
 
 
-async def known_offsets(
+async def fetch_available_offsets(
     cluster: Cluster, partitions: Iterable[TopicPartition], which: int
 ) -> dict[TopicPartition, int]:
     """The START or END of those partitions whose leaders answer now."""
@@ -88,25 +88,27 @@ async def known_offsets(
     found = {}
     for node, asked in led.items():
         with contextlib.suppress(ClientError):
-            answer = await list_offsets(cluster, node, by_topic(asked), which)
+            answer = await list_offsets(cluster, node, partitions_by_topic(asked), which)
             found.update({where: entry.offset for where, entry in answer.items() if not entry.error_code})
     return found
 
 
-async def all_offsets(cluster: Cluster, partitions: Sequence[TopicPartition], which: int) -> dict[TopicPartition, int]:
+async def fetch_all_offsets(
+    cluster: Cluster, partitions: Sequence[TopicPartition], which: int
+) -> dict[TopicPartition, int]:
     """The START or END of all these partitions. Waits for their leaders, and raises LeaderNotAvailableError."""
 
-    async def ask() -> dict[TopicPartition, int]:
-        found = await known_offsets(cluster, partitions, which)
+    async def fetch_offsets_once() -> dict[TopicPartition, int]:
+        found = await fetch_available_offsets(cluster, partitions, which)
         for topic, index in partitions:
             if (topic, index) not in found:
                 raise errors.LeaderNotAvailableError(f"no leader tells the offsets of {topic}[{index}]")
         return found
 
-    return await cluster.retrying(ask, what="the offsets of the partitions")
+    return await cluster.retrying(fetch_offsets_once, what="the offsets of the partitions")
 
 
-def new_topic(source: TopicState, settings: Mapping[str, str]) -> apis.CreatableTopic:
+def build_creatable_topic(source: TopicState, settings: Mapping[str, str]) -> apis.CreatableTopic:
     """A topic like ``source``, with this cluster's default number of replicas."""
     configs = [apis.CreatableTopicConfig(name, value) for name, value in settings.items()]
     return apis.CreatableTopic(source.name, source.partitions, -1, configs=configs)
@@ -124,13 +126,13 @@ async def create_topics(
     return results
 
 
-async def default_settings(cluster: Cluster) -> dict[str, str]:
+async def fetch_topic_defaults(cluster: Cluster) -> dict[str, str]:
     """Each topic setting that the cluster knows, with the value that a new topic gets."""
 
-    async def ask() -> dict[str, str]:
+    async def fetch_defaults_once() -> dict[str, str]:
         (result,) = await create_topics(cluster, [apis.CreatableTopic(TRIAL_TOPIC, 1, 1)], validate_only=True)
         if code := result.error_code or result.topic_config_error_code:
-            raise refusal(code, "this cluster's defaults for new topics", result.error_message)
+            raise error_from_code(code, "this cluster's defaults for new topics", result.error_message)
         return UNLISTED | {config.name: config.value or "" for config in result.configs or ()}
 
-    return await cluster.retrying(ask, what="the defaults for new topics")
+    return await cluster.retrying(fetch_defaults_once, what="the defaults for new topics")

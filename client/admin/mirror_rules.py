@@ -70,17 +70,17 @@ def is_selected(definition: MirrorDefinition, topic: TopicInfo) -> bool:
     return not of_brokers and definition.selects(topic.name)
 
 
-def is_copy(mirror: str, here: TopicState) -> bool:
+def is_mirrored_topic(mirror: str, here: TopicState) -> bool:
     """Whether this mirror has taken over the topic completely."""
     return here.settings.get(MARK) == mirror and bool(here.settings.get(SOURCE_ID))
 
 
-def obstacle(mirror: str, source: TopicState, here: TopicState, *, has_records: bool) -> str:
+def topic_conflict_reason(mirror: str, source: TopicState, here: TopicState, *, has_records: bool) -> str:
     """Why the existing topic cannot be this mirror's copy of ``source``; empty if it can."""
     mark = here.settings.get(MARK)
     if mark and mark != mirror:
         return "a restore is filling it" if mark == RESTORE else f"it belongs to the mirror {mark}"
-    if is_copy(mirror, here):
+    if is_mirrored_topic(mirror, here):
         # A source that gains topic ids in an upgrade still has the same topics.
         if here.settings[SOURCE_ID] not in (source.topic_id, ZERO_UUID):
             return "it is the copy of another topic of this name; delete it here to copy the present one"
@@ -92,7 +92,7 @@ def obstacle(mirror: str, source: TopicState, here: TopicState, *, has_records: 
     return ""
 
 
-def followed_settings(source: TopicState, defaults: Mapping[str, str]) -> dict[str, str]:
+def settings_to_mirror(source: TopicState, defaults: Mapping[str, str]) -> dict[str, str]:
     """What to set on the copy. ``defaults`` has each setting that this cluster knows.
 
     A default of the source counts too if ours differs: our shorter retention would delete the copied records.
@@ -104,25 +104,29 @@ def followed_settings(source: TopicState, defaults: Mapping[str, str]) -> dict[s
     }
 
 
-def first_settings(source: TopicState, defaults: Mapping[str, str]) -> dict[str, str]:
+def initial_copy_settings(source: TopicState, defaults: Mapping[str, str]) -> dict[str, str]:
     """The settings of a new copy, without its marks."""
-    return followed_settings(source, defaults) | (SAFE_SCHEMAS if source.name == SCHEMAS_TOPIC else {})
+    return settings_to_mirror(source, defaults) | (SAFE_SCHEMAS if source.name == SCHEMAS_TOPIC else {})
 
 
 def setting_changes(
     source: TopicState, here: TopicState, defaults: Mapping[str, str]
 ) -> tuple[dict[str, str], list[str]]:
     """What to set and what to unset on the copy. A setting that the source does not know is left alone."""
-    wanted = followed_settings(source, defaults)
+    wanted = settings_to_mirror(source, defaults)
     return (
-        {name: value for name, value in wanted.items() if not (name in here.own and _same(value, here.settings[name]))},
+        {
+            name: value
+            for name, value in wanted.items()
+            if not (name in here.own and _config_values_equal(value, here.settings[name]))
+        },
         sorted(
             name for name in here.own if name in source.settings and name not in wanted and not name.startswith(OURS)
         ),
     )
 
 
-def own_retention(topic: TopicState) -> dict[str, str]:
+def retention_overrides(topic: TopicState) -> dict[str, str]:
     """Those of ``RETENTION`` that are set on the topic."""
     return {name: topic.settings[name] for name in RETENTION if name in topic.own}
 
@@ -137,12 +141,12 @@ def longer_retention(source: Mapping[str, str], here: Mapping[str, str]) -> dict
             theirs, ours = ({*side[name].replace(",", " ").split()} for side in (source, here))
             if theirs - ours:
                 kept[name] = ",".join(sorted(theirs & ours))
-        elif _limit(source[name]) < _limit(here[name]):
+        elif _parse_retention_limit(source[name]) < _parse_retention_limit(here[name]):
             kept[name] = here[name]
     return kept
 
 
-def _limit(value: str) -> float:
+def _parse_retention_limit(value: str) -> float:
     return math.inf if int(value) < 0 else int(value)
 
 
@@ -151,7 +155,7 @@ def with_settings(topic: TopicState, values: Mapping[str, str]) -> TopicState:
     return topic._replace(settings={**topic.settings, **values}, own=topic.own.union(values))
 
 
-def retention_note(name: str, source: TopicState, kept: Mapping[str, str]) -> str:
+def format_retention_note(name: str, source: TopicState, kept: Mapping[str, str]) -> str:
     """Says that one value of ``longer_retention`` stays."""
     ours = f"{name}={kept[name]}" if kept[name] else f"an empty {name}"
     text = f"the copy has {ours}, because the source's {name}={source.settings[name]} would delete more"
@@ -160,7 +164,7 @@ def retention_note(name: str, source: TopicState, kept: Mapping[str, str]) -> st
     return text
 
 
-def _same(theirs: str, ours: str) -> bool:
+def _config_values_equal(theirs: str, ours: str) -> bool:
     """Java writes the ratio 0.0001 as 1.0E-4."""
     try:
         return theirs == ours or ("." in theirs + ours and float(theirs) == float(ours))
@@ -173,7 +177,7 @@ def unknown_settings(source: TopicState, defaults: Mapping[str, str]) -> list[st
     return sorted(name for name in source.own if name not in defaults and not name.startswith(OURS))
 
 
-def followed_offsets(
+def group_offsets_to_mirror(
     source: Mapping[TopicPartition, CommittedOffset],
     here: Mapping[TopicPartition, CommittedOffset],
     ends: Mapping[TopicPartition, int],
@@ -201,7 +205,7 @@ def followed_offsets(
     return wanted
 
 
-def misplaced(
+def find_offset_mismatch(
     source: Mapping[TopicPartition, CommittedOffset],
     here: Mapping[TopicPartition, CommittedOffset],
     ends: Mapping[TopicPartition, int],
@@ -217,7 +221,7 @@ def misplaced(
     return ""
 
 
-def is_followed(acl: Acl, topics: Collection[str]) -> bool:
+def should_mirror_acl(acl: Acl, topics: Collection[str]) -> bool:
     """Whether this ACL follows a mirror of these topics. The source must not appoint this cluster's administrators."""
     if acl.resource != "topic":
         return acl.resource in ("group", "transactional_id")
@@ -226,7 +230,9 @@ def is_followed(acl: Acl, topics: Collection[str]) -> bool:
     return acl.name == WILDCARD or acl.name in topics
 
 
-def handed_over(theirs: set[Acl], ours: set[Acl], promoted: Collection[str], topics: Collection[str]) -> set[Acl]:
+def acls_of_migrated_apps(
+    theirs: set[Acl], ours: set[Acl], promoted: Collection[str], topics: Collection[str]
+) -> set[Acl]:
     """The ACLs of applications which have moved here, so that a mirror of ``topics`` may not change them.
 
     These are the ACLs that apply to a promoted topic, and those of the same users on groups and transactional ids.
@@ -236,17 +242,20 @@ def handed_over(theirs: set[Acl], ours: set[Acl], promoted: Collection[str], top
     if not promoted:
         return set()
     acls = theirs | ours
-    of_topics = {acl for acl in acls if acl.resource == "topic" and is_followed(acl, promoted)}
+    of_topics = {acl for acl in acls if acl.resource == "topic" and should_mirror_acl(acl, promoted)}
     moved = {acl.principal for acl in of_topics if not acl.deny}
-    staying = {acl.principal for acl in theirs if acl.resource == "topic" and not acl.deny and is_followed(acl, topics)}
+    staying = {
+        acl.principal for acl in theirs if acl.resource == "topic" and not acl.deny and should_mirror_acl(acl, topics)
+    }
     return of_topics | {
         acl
         for acl in acls
-        if acl.resource != "topic" and (_is_of(acl, moved) or not (acl.deny or acl in ours or _is_of(acl, staying)))
+        if acl.resource != "topic"
+        and (_applies_to_users(acl, moved) or not (acl.deny or acl in ours or _applies_to_users(acl, staying)))
     }
 
 
-def _is_of(acl: Acl, users: Collection[str]) -> bool:
+def _applies_to_users(acl: Acl, users: Collection[str]) -> bool:
     return acl.principal in users or EVERYBODY in users or (acl.principal == EVERYBODY and bool(users))
 
 
@@ -255,23 +264,21 @@ def wanted_acls(theirs: set[Acl], ours: set[Acl], handed: set[Acl], topics: Coll
 
     An ACL that is ``handed`` over may cover a copy too, by a prefix or *. If it is missing here, the copy gets its own.
     """
-    followed = {acl for acl in theirs if is_followed(acl, topics)}
+    followed = {acl for acl in theirs if should_mirror_acl(acl, topics)}
     return (followed - handed) | {
         replace(acl, name=topic, prefixed=False)
         for acl in (followed & handed) - ours
         if acl.resource == "topic"
         for topic in topics
-        if is_followed(acl, (topic,))
+        if should_mirror_acl(acl, (topic,))
     }
 
 
-def left_out_note(mirror: str, topics: Collection[str]) -> str:
+def format_unselected_note(mirror: str, topics: Collection[str]) -> str:
     """Says what becomes of the copies of a deleted mirror that its successor does not select."""
-    return (
-        f"topics of an earlier mirror stay read-only, until a later mirror named {mirror} selects them ({some(topics)})"
-    )
+    return f"topics of an earlier mirror stay read-only, until a later mirror named {mirror} selects them ({format_first_names(topics)})"
 
 
-def some(names: Collection[str], most: int = 5) -> str:
+def format_first_names(names: Collection[str], most: int = 5) -> str:
     """``a, b, c and 4 more``."""
     return ", ".join(sorted(names)[:most]) + (f" and {len(names) - most} more" if len(names) > most else "")

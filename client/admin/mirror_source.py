@@ -9,25 +9,25 @@ from typing import Any, get_args
 
 import msgspec
 
-from logeion.spelling import expanded
+from logeion.spelling import expand_home
 from logeion.wire.errors import ConfigError
 from logeion.wire.mirrors import Secrets, SecretText, Source, TlsFile
 
 from ..net.cluster import Cluster
-from ..profiles import with_profile
-from ..security import Security, security_of
-from ..settings import ClientSettings, checked, cluster_settings
+from ..profiles import merge_with_profile
+from ..security import Security, security_from_settings
+from ..settings import ClientSettings, cluster_settings, validate_settings
 
 # A system's whole bundle of CAs has about half as much.
 FILE_BYTES_MAX = 512 * 1024
 
 
-def stored(settings: Mapping[str, Any]) -> tuple[Source, Secrets]:
+def source_from_settings(settings: Mapping[str, Any]) -> tuple[Source, Secrets]:
     """The source that these settings of a client reach, also by a ``profile``. Reads their files. Raises ConfigError.
 
     What the protocol does not use is left out, and so are timeouts and the registry's settings.
     """
-    given = with_profile(checked(ClientSettings, settings))
+    given = merge_with_profile(validate_settings(ClientSettings, settings))
     if not given.get("bootstrap_servers"):
         raise ConfigError("a mirror's source needs an address: give bootstrap_servers, or a profile that has it")
     if given.get("sasl_mechanism") == "OAUTHBEARER":
@@ -41,11 +41,11 @@ def stored(settings: Mapping[str, Any]) -> tuple[Source, Secrets]:
     public: dict[str, Any] = used | {"bootstrap_servers": bootstrap, "security_protocol": security.protocol}
     return Source(**{name: public[name] for name in Source.__struct_fields__ if name in public}), Secrets(
         {name: used[name] for name in get_args(SecretText) if name in used},
-        {name: _content(name, Path(expanded(used[name]))) for name in get_args(TlsFile) if name in used},
+        {name: _read_tls_file(name, Path(expand_home(used[name]))) for name in get_args(TlsFile) if name in used},
     )
 
 
-def _content(name: str, path: Path) -> bytes:
+def _read_tls_file(name: str, path: Path) -> bytes:
     if not path.is_file() or path.stat().st_size > FILE_BYTES_MAX:
         raise ConfigError(f"{name} {str(path)!r}: a mirror stores it, so name one file of up to {FILE_BYTES_MAX} bytes")
     return path.read_bytes()
@@ -59,9 +59,9 @@ def source_cluster(source: Source, secrets: Secrets, *, scratch: Path | None = N
     settings = msgspec.structs.asdict(source)
     settings.update(secrets.texts.items())
     if not secrets.files:
-        return Cluster(source.bootstrap_servers, security=security_of(settings), **options)
+        return Cluster(source.bootstrap_servers, security=security_from_settings(settings), **options)
     with tempfile.TemporaryDirectory(dir=scratch) as folder:
         for name, content in secrets.files.items():
             settings[name] = Path(folder, name)
             settings[name].write_bytes(content)
-        return Cluster(source.bootstrap_servers, security=security_of(settings), **options)
+        return Cluster(source.bootstrap_servers, security=security_from_settings(settings), **options)

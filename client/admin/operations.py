@@ -17,7 +17,7 @@ from logeion.wire.fields import Struct
 
 from ..net.cluster import METADATA, Cluster
 from ..net.connection import API_VERSIONS
-from ..permissions import Operation, name_permission
+from ..permissions import Operation, add_missing_permission
 from ..positions import TopicPartition
 from .admin import DESCRIBE_CONFIGS, TOPIC_RESOURCE
 from .controller import Controller
@@ -119,18 +119,18 @@ class Operations:
 
     # Describing
 
-    async def describe(self) -> ClusterState:
+    async def describe_cluster(self) -> ClusterState:
         """The cluster's registered brokers. Fenced ones are included if the answering broker reports them."""
         request = apis.DescribeClusterRequest(include_fenced_brokers=True)
 
-        async def ask() -> ClusterState:
+        async def describe_once() -> ClusterState:
             connection = await self._cluster.any_connection()
             try:
-                version = connection.version_of(DESCRIBE_CLUSTER)
+                version = connection.negotiated_version(DESCRIBE_CLUSTER)
             except UnsupportedVersionError:
-                return await self._by_metadata()
-            answer = cast(apis.DescribeClusterResponse, await self._any(DESCRIBE_CLUSTER, request))
-            _raise_for(answer.error_code, answer.error_message, "DESCRIBE")
+                return await self._describe_from_metadata()
+            answer = cast(apis.DescribeClusterResponse, await self._call_broker(DESCRIBE_CLUSTER, request))
+            _raise_if_error(answer.error_code, answer.error_message, "DESCRIBE")
             nodes = tuple(
                 NodeState(
                     broker.broker_id, broker.host, broker.port, broker.rack, broker.is_fenced if version >= 2 else None
@@ -139,9 +139,9 @@ class Operations:
             )
             return ClusterState(answer.cluster_id, answer.controller_id, nodes)
 
-        return await self._cluster.retrying(ask, what="the list of nodes")
+        return await self._cluster.retrying(describe_once, what="the list of nodes")
 
-    async def _by_metadata(self) -> ClusterState:
+    async def _describe_from_metadata(self) -> ClusterState:
         await self._cluster.refresh(())
         known = self._cluster.metadata
         nodes = tuple(
@@ -150,10 +150,10 @@ class Operations:
         )
         return ClusterState(known.cluster_id, known.controller_id, nodes)
 
-    async def silent(self, nodes: Iterable[NodeState]) -> list[int]:
+    async def find_unresponsive_nodes(self, nodes: Iterable[NodeState]) -> list[int]:
         """The ids of those ``nodes`` that do not answer now."""
 
-        async def answers(node: int) -> bool:
+        async def is_responsive(node: int) -> bool:
             try:
                 connection = await self._cluster.connection(node)
                 await connection.request(
@@ -168,29 +168,33 @@ class Operations:
         await self._cluster.refresh(())
         asked = [node.node for node in nodes]
         return [
-            node for node, answer in zip(asked, await asyncio.gather(*map(answers, asked)), strict=True) if not answer
+            node
+            for node, answer in zip(asked, await asyncio.gather(*map(is_responsive, asked)), strict=True)
+            if not answer
         ]
 
-    async def partitions(self, topics: Sequence[str] | None = None) -> list[PartitionState]:
+    async def describe_partitions(self, topics: Sequence[str] | None = None) -> list[PartitionState]:
         """The partitions of these topics (default: all), in order. Raises UnknownTopicOrPartitionError."""
 
-        async def ask() -> list[PartitionState]:
+        async def describe_once() -> list[PartitionState]:
             try:
-                return await self._described(topics)
+                return await self._describe_topic_partitions(topics)
             except UnsupportedVersionError:
-                return await self._from_metadata(topics)
+                return await self._partitions_from_metadata(topics)
 
-        return await self._cluster.retrying(ask, what="the list of partitions")
+        return await self._cluster.retrying(describe_once, what="the list of partitions")
 
-    async def _described(self, topics: Sequence[str] | None) -> list[PartitionState]:
+    async def _describe_topic_partitions(self, topics: Sequence[str] | None) -> list[PartitionState]:
         found = []
         request = apis.DescribeTopicPartitionsRequest(
             topics=[apis.TopicRequest(name=name) for name in sorted(topics or ())]
         )
         while True:
-            answer = cast(apis.DescribeTopicPartitionsResponse, await self._any(DESCRIBE_TOPIC_PARTITIONS, request))
+            answer = cast(
+                apis.DescribeTopicPartitionsResponse, await self._call_broker(DESCRIBE_TOPIC_PARTITIONS, request)
+            )
             for topic in answer.topics:
-                _raise_for(topic.error_code, f"topic {topic.name!r}", "DESCRIBE")
+                _raise_if_error(topic.error_code, f"topic {topic.name!r}", "DESCRIBE")
                 found += [
                     PartitionState(
                         topic.name or "",
@@ -209,15 +213,15 @@ class Operations:
                 return found
             request = msgspec.structs.replace(request, cursor=answer.next_cursor)
 
-    async def _from_metadata(self, topics: Sequence[str] | None) -> list[PartitionState]:
+    async def _partitions_from_metadata(self, topics: Sequence[str] | None) -> list[PartitionState]:
         wanted = None if topics is None else [apis.MetadataRequestTopic(name=name) for name in topics]
         answer = cast(
             apis.MetadataResponse,
-            await self._any(METADATA, apis.MetadataRequest(topics=wanted, allow_auto_topic_creation=False)),
+            await self._call_broker(METADATA, apis.MetadataRequest(topics=wanted, allow_auto_topic_creation=False)),
         )
         found = []
         for topic in answer.topics:
-            _raise_for(topic.error_code, f"topic {topic.name!r}", "DESCRIBE")
+            _raise_if_error(topic.error_code, f"topic {topic.name!r}", "DESCRIBE")
             found += [
                 PartitionState(
                     topic.name or "",
@@ -234,7 +238,7 @@ class Operations:
             ]
         return sorted(found, key=lambda partition: (partition.topic, partition.partition))
 
-    async def min_in_sync(self, topics: Iterable[str]) -> dict[str, int]:
+    async def fetch_min_insync_replicas(self, topics: Iterable[str]) -> dict[str, int]:
         """``min.insync.replicas`` by topic. A topic that was deleted meanwhile is left out."""
         names = sorted(set(topics))
         found = {}
@@ -248,44 +252,45 @@ class Operations:
                 ]
             )
 
-            async def ask(request: apis.DescribeConfigsRequest = request) -> apis.DescribeConfigsResponse:
-                return cast(apis.DescribeConfigsResponse, await self._any(DESCRIBE_CONFIGS, request))
+            async def request_configs(request: apis.DescribeConfigsRequest = request) -> apis.DescribeConfigsResponse:
+                return cast(apis.DescribeConfigsResponse, await self._call_broker(DESCRIBE_CONFIGS, request))
 
-            answer = await self._cluster.retrying(ask, what="the topics' configuration")
+            answer = await self._cluster.retrying(request_configs, what="the topics' configuration")
             for result in answer.results:
                 for config in result.configs:
                     if config.name == MIN_INSYNC and config.value is not None:
                         found[result.resource_name] = int(config.value)
         return found
 
-    async def quorum(self) -> QuorumState:
+    async def describe_quorum(self) -> QuorumState:
         """The state of the metadata quorum.
 
         Raises UnsupportedVersionError if the broker cannot describe one, and NotControllerError while it has no leader.
         """
         topic = apis.QuorumTopic(topic_name="__cluster_metadata", partitions=[apis.QuorumPartition(partition_index=0)])
         answer = cast(
-            apis.DescribeQuorumResponse, await self._any(DESCRIBE_QUORUM, apis.DescribeQuorumRequest(topics=[topic]))
+            apis.DescribeQuorumResponse,
+            await self._call_broker(DESCRIBE_QUORUM, apis.DescribeQuorumRequest(topics=[topic])),
         )
-        _raise_for(answer.error_code, answer.error_message, "DESCRIBE")
+        _raise_if_error(answer.error_code, answer.error_message, "DESCRIBE")
         described = answer.topics[0].partitions[0]
-        _raise_for(described.error_code, described.error_message, "DESCRIBE")
+        _raise_if_error(described.error_code, described.error_message, "DESCRIBE")
         return QuorumState(
             described.leader_id,
             described.leader_epoch,
             described.high_watermark,
-            tuple(map(_member, described.current_voters)),
-            tuple(map(_member, described.observers)),
+            tuple(map(_to_quorum_member, described.current_voters)),
+            tuple(map(_to_quorum_member, described.observers)),
         )
 
-    async def features(self) -> list[Feature]:
+    async def describe_features(self) -> list[Feature]:
         """The cluster's features, sorted by name."""
         request = apis.ApiVersionsRequest(client_software_name="logeion", client_software_version="1")
 
-        async def ask() -> apis.ApiVersionsResponse:
-            return cast(apis.ApiVersionsResponse, await self._any(API_VERSIONS, request))
+        async def request_api_versions() -> apis.ApiVersionsResponse:
+            return cast(apis.ApiVersionsResponse, await self._call_broker(API_VERSIONS, request))
 
-        answer = await self._cluster.retrying(ask, what="the cluster's features")
+        answer = await self._cluster.retrying(request_api_versions, what="the cluster's features")
         levels = {feature.name: feature.max_version_level for feature in answer.finalized_features}
         found = [
             Feature(feature.name, feature.min_version, feature.max_version, levels.get(feature.name, 0))
@@ -295,7 +300,7 @@ class Operations:
 
     # Changing
 
-    async def elect(
+    async def elect_leaders(
         self, partitions: Iterable[TopicPartition] | None = None, *, unclean: bool = False
     ) -> dict[TopicPartition, KafkaError | None]:
         """Makes the preferred replica the leader of these partitions (default: all that need an election).
@@ -304,31 +309,31 @@ class Operations:
         """
         wanted = None
         if partitions is not None:
-            grouped = _grouped((where, where.partition) for where in partitions)
+            grouped = _group_by_topic((where, where.partition) for where in partitions)
             wanted = [
                 apis.TopicPartitionsToElect(topic=topic, partitions=numbers) for topic, numbers in grouped.items()
             ]
         request = apis.ElectLeadersRequest(
             election_type=int(unclean), topic_partitions=wanted, timeout_ms=self._controller.timeout_ms
         )
-        answer = await self._change(ELECT_LEADERS, request, apis.ElectLeadersResponse)
+        answer = await self._call_controller(ELECT_LEADERS, request, apis.ElectLeadersResponse)
         results = {
-            TopicPartition(topic.topic, result.partition_id): _error(result.error_code, result.error_message)
+            TopicPartition(topic.topic, result.partition_id): _error_from_code(result.error_code, result.error_message)
             for topic in answer.replica_election_results
             for result in topic.partition_result
         }
         if not results:
-            _raise_for(answer.error_code, None, "ALTER")
+            _raise_if_error(answer.error_code, None, "ALTER")
         return results
 
-    async def reassign(
+    async def reassign_partitions(
         self, replicas: Mapping[TopicPartition, Sequence[int] | None]
     ) -> dict[TopicPartition, KafkaError | None]:
         """Starts moving partitions to these nodes, the preferred leader first. None cancels a partition's move.
 
         Does not wait for the end of the moves. Returns each partition's error, None for success.
         """
-        grouped = _grouped(
+        grouped = _group_by_topic(
             (
                 where,
                 apis.ReassignablePartition(
@@ -341,19 +346,21 @@ class Operations:
             timeout_ms=self._controller.timeout_ms,
             topics=[apis.ReassignableTopic(name=topic, partitions=partitions) for topic, partitions in grouped.items()],
         )
-        answer = await self._change(ALTER_REASSIGNMENTS, request, apis.AlterPartitionReassignmentsResponse)
-        _raise_for(answer.error_code, answer.error_message, "ALTER")
+        answer = await self._call_controller(ALTER_REASSIGNMENTS, request, apis.AlterPartitionReassignmentsResponse)
+        _raise_if_error(answer.error_code, answer.error_message, "ALTER")
         return {
-            TopicPartition(topic.name, partition.partition_index): _error(partition.error_code, partition.error_message)
+            TopicPartition(topic.name, partition.partition_index): _error_from_code(
+                partition.error_code, partition.error_message
+            )
             for topic in answer.responses
             for partition in topic.partitions
         }
 
-    async def reassignments(self) -> list[Reassignment]:
+    async def list_reassignments(self) -> list[Reassignment]:
         """The partitions that are being moved, in order."""
         request = apis.ListPartitionReassignmentsRequest(timeout_ms=self._controller.timeout_ms)
-        answer = await self._change(LIST_REASSIGNMENTS, request, apis.ListPartitionReassignmentsResponse)
-        _raise_for(answer.error_code, answer.error_message, "DESCRIBE")
+        answer = await self._call_controller(LIST_REASSIGNMENTS, request, apis.ListPartitionReassignmentsResponse)
+        _raise_if_error(answer.error_code, answer.error_message, "DESCRIBE")
         found = [
             Reassignment(
                 topic.name,
@@ -372,15 +379,15 @@ class Operations:
         request = apis.AddRaftVoterRequest(
             cluster_id=None, timeout_ms=self._controller.timeout_ms, voter_id=node, voter_directory_id=apis.ZERO_UUID
         )
-        answer = await self._change(ADD_VOTER, request, apis.AddRaftVoterResponse)
-        _raise_for(answer.error_code, answer.error_message, "ALTER")
+        answer = await self._call_controller(ADD_VOTER, request, apis.AddRaftVoterResponse)
+        _raise_if_error(answer.error_code, answer.error_message, "ALTER")
 
     async def remove_voter(self, node: int) -> None:
         """Removes this node from the voters of the metadata quorum. Raises VoterNotFoundError."""
         directory = apis.ZERO_UUID
         request = apis.RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=directory)
-        answer = await self._change(REMOVE_VOTER, request, apis.RemoveRaftVoterResponse)
-        _raise_for(answer.error_code, answer.error_message, "ALTER")
+        answer = await self._call_controller(REMOVE_VOTER, request, apis.RemoveRaftVoterResponse)
+        _raise_if_error(answer.error_code, answer.error_message, "ALTER")
 
     async def unregister(self, node: int) -> None:
         """Removes a node that is gone for good from the cluster.
@@ -389,8 +396,8 @@ class Operations:
         BrokerIdNotRegisteredError.
         """
         request = apis.UnregisterBrokerRequest(broker_id=node)
-        answer = await self._change(UNREGISTER_BROKER, request, apis.UnregisterBrokerResponse)
-        _raise_for(answer.error_code, answer.error_message, "ALTER")
+        answer = await self._call_controller(UNREGISTER_BROKER, request, apis.UnregisterBrokerResponse)
+        _raise_if_error(answer.error_code, answer.error_message, "ALTER")
 
     async def set_features(self, levels: Mapping[str, int], *, downgrade: bool = False) -> None:
         """Finalises these feature levels, all or none. Raises InvalidUpdateVersionError, FeatureUpdateFailedError."""
@@ -403,44 +410,44 @@ class Operations:
                 for name, level in levels.items()
             ],
         )
-        answer = await self._change(UPDATE_FEATURES, request, apis.UpdateFeaturesResponse)
+        answer = await self._call_controller(UPDATE_FEATURES, request, apis.UpdateFeaturesResponse)
         for result in answer.results:
-            _raise_for(result.error_code, result.error_message, "ALTER")
-        _raise_for(answer.error_code, answer.error_message, "ALTER")
+            _raise_if_error(result.error_code, result.error_message, "ALTER")
+        _raise_if_error(answer.error_code, answer.error_message, "ALTER")
 
     # Requests
 
-    async def _any(self, api_key: int, request: Struct) -> Struct:
+    async def _call_broker(self, api_key: int, request: Struct) -> Struct:
         return await self._cluster.call(api_key, request, node=self._node)
 
-    async def _change(self, api_key: int, request: Struct, kind: type[R]) -> R:
+    async def _call_controller(self, api_key: int, request: Struct, kind: type[R]) -> R:
         return cast(R, await self._controller.call(api_key, request, "a change of the cluster"))
 
 
 T = TypeVar("T")
 
 
-def _grouped(entries: Iterable[tuple[TopicPartition, T]]) -> dict[str, list[T]]:
+def _group_by_topic(entries: Iterable[tuple[TopicPartition, T]]) -> dict[str, list[T]]:
     topics: dict[str, list[T]] = {}
     for where, entry in entries:
         topics.setdefault(where.topic, []).append(entry)
     return topics
 
 
-def _member(replica: apis.QuorumReplica) -> QuorumMember:
+def _to_quorum_member(replica: apis.QuorumReplica) -> QuorumMember:
     return QuorumMember(
         replica.replica_id, replica.log_end_offset, replica.last_fetch_timestamp, replica.last_caught_up_timestamp
     )
 
 
-def _error(code: int, message: str | None, operation: Operation = "ALTER") -> KafkaError | None:
+def _error_from_code(code: int, message: str | None, operation: Operation = "ALTER") -> KafkaError | None:
     if not code:
         return None
     kind = for_code(code)
-    return name_permission(kind(message or (kind.__doc__ or "").strip()), operation)
+    return add_missing_permission(kind(message or (kind.__doc__ or "").strip()), operation)
 
 
-def _raise_for(code: int, message: str | None, operation: Operation) -> None:
-    error = _error(code, message, operation)
+def _raise_if_error(code: int, message: str | None, operation: Operation) -> None:
+    error = _error_from_code(code, message, operation)
     if error is not None:
         raise error

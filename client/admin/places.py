@@ -10,9 +10,9 @@ from typing import NamedTuple
 from logeion.wire.errors import LogeionError, UnknownTopicOrPartitionError
 
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
-from ..consumer.scan import shifted
+from ..consumer.scan import offsets_by_record_count
 from ..net.cluster import Cluster
-from ..positions import TopicPartition, by_topic
+from ..positions import TopicPartition, partitions_by_topic
 
 # How long to wait for the leaders of one topic, in seconds. After that the topic's offsets are left out.
 OFFSETS_S = 5.0
@@ -38,7 +38,7 @@ class Placed(NamedTuple):
     end: int
 
 
-async def find_place(
+async def resolve_target_offsets(
     cluster: Cluster,
     partitions: Collection[TopicPartition],
     place: Place,
@@ -51,37 +51,37 @@ async def find_place(
     A shift begins at ``positions``. With ``committed``, aborted records do not count, and a log ends before its open
     transactions. Raises KafkaError.
     """
-    starts = await bounds(cluster, partitions, EARLIEST, all_of_them=True)
-    ends = await bounds(cluster, starts, LATEST, all_of_them=True)
+    starts = await offsets_for_timestamp(cluster, partitions, EARLIEST, all_of_them=True)
+    ends = await offsets_for_timestamp(cluster, starts, LATEST, all_of_them=True)
     if committed:
-        ends = await _stable_ends(cluster, ends)
+        ends = await _last_stable_offsets(cluster, ends)
 
-    def within(where: TopicPartition, offset: int) -> int:
+    def clamp_to_log_range(where: TopicPartition, offset: int) -> int:
         return min(max(offset, starts[where]), ends[where])
 
     found = starts if place.earliest else {} if place.offset is None else dict.fromkeys(ends, place.offset)
     if place.time_ms is not None:
-        found = await bounds(cluster, ends, place.time_ms, all_of_them=True)
+        found = await offsets_for_timestamp(cluster, ends, place.time_ms, all_of_them=True)
     if place.shift is not None:
-        now = {where: within(where, (positions or {}).get(where, 0)) for where in ends}
+        now = {where: clamp_to_log_range(where, (positions or {}).get(where, 0)) for where in ends}
         spans = {where: (starts[where], at) if place.shift < 0 else (at, ends[where]) for where, at in now.items()}
-        found = await shifted(cluster, spans, place.shift, committed=committed)
+        found = await offsets_by_record_count(cluster, spans, place.shift, committed=committed)
     return {
-        where: Placed(starts[where], end if found.get(where, -1) < 0 else within(where, found[where]), end)
+        where: Placed(starts[where], end if found.get(where, -1) < 0 else clamp_to_log_range(where, found[where]), end)
         for where, end in sorted(ends.items())
     }
 
 
-async def _stable_ends(cluster: Cluster, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+async def _last_stable_offsets(cluster: Cluster, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
     async with Consumer(cluster, isolation_level="read_committed") as reader:
         return {
             TopicPartition(topic, index): end
-            for topic, indexes in by_topic(partitions).items()
+            for topic, indexes in partitions_by_topic(partitions).items()
             for index, end in (await reader.offsets(topic, indexes, LATEST)).items()
         }
 
 
-async def bounds(
+async def offsets_for_timestamp(
     cluster: Cluster, partitions: Iterable[TopicPartition], timestamp: int, *, all_of_them: bool = False
 ) -> dict[TopicPartition, int]:
     """The offset in each partition of the first record that is not older than ``timestamp`` (or EARLIEST, LATEST).
@@ -94,7 +94,7 @@ async def bounds(
         topics.setdefault(where.topic, []).append(where.partition)
     found: dict[TopicPartition, int] = {}
 
-    async def ask(topic: str, numbers: list[int]) -> None:
+    async def fetch_topic_offsets(topic: str, numbers: list[int]) -> None:
         try:
             info = await cluster.topic(topic, fresh=True)
         except UnknownTopicOrPartitionError:
@@ -103,10 +103,12 @@ async def bounds(
         offsets = await Consumer(cluster).offsets(topic, there.intersection(numbers), timestamp)
         found.update((TopicPartition(topic, number), offset) for number, offset in offsets.items())
 
-    async def ask_briefly(topic: str, numbers: list[int]) -> None:
+    async def try_fetch_topic_offsets(topic: str, numbers: list[int]) -> None:
         with suppress(LogeionError, TimeoutError):
             async with asyncio.timeout(min(OFFSETS_S, cluster.deadline_s / 2)):
-                await ask(topic, numbers)
+                await fetch_topic_offsets(topic, numbers)
 
-    await asyncio.gather(*((ask if all_of_them else ask_briefly)(*topic) for topic in topics.items()))
+    await asyncio.gather(
+        *((fetch_topic_offsets if all_of_them else try_fetch_topic_offsets)(*topic) for topic in topics.items())
+    )
     return found

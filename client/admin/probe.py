@@ -12,7 +12,7 @@ from logeion.wire.errors import KafkaStorageError, LogeionError, RequestTimedOut
 from .. import clock
 from ..consumer.consumer import LATEST, list_offsets
 from ..net.cluster import Cluster
-from ..positions import by_topic
+from ..positions import partitions_by_topic
 from .health import Stalled
 from .operations import Operations, PartitionState
 
@@ -21,7 +21,7 @@ PATIENCE_S = 5.0
 AGAIN_S = 0.2
 
 
-async def stalled(cluster: Cluster, partitions: Sequence[PartitionState]) -> list[Stalled]:
+async def find_stalled_partitions(cluster: Cluster, partitions: Sequence[PartitionState]) -> list[Stalled]:
     """Those of the partitions whose leader could take no record now.
 
     A leader that starts or moves is asked again. A partition that is deleted meanwhile is left out.
@@ -30,7 +30,7 @@ async def stalled(cluster: Cluster, partitions: Sequence[PartitionState]) -> lis
     began = progress_at = clock.now()
     while True:
         leaders = {(partition.topic, partition.partition): partition.leader for partition in partitions}
-        answers = await _latest(cluster, leaders, PROBE_REPLICA_ID)
+        answers = await _list_latest_offsets(cluster, leaders, PROBE_REPLICA_ID)
         codes = {where: answer.error_code for where, answer in answers.items() if answer.error_code}
         if len(codes) < len(partitions):
             progress_at = clock.now()
@@ -41,18 +41,20 @@ async def stalled(cluster: Cluster, partitions: Sequence[PartitionState]) -> lis
         await clock.sleep(AGAIN_S)
         partitions = [
             partition
-            for partition in await Operations(cluster).partitions()
+            for partition in await Operations(cluster).describe_partitions()
             if (partition.topic, partition.partition) in codes
         ]
 
 
 async def find_unwritable(cluster: Cluster, leader: int, topic: str, partitions: Iterable[int]) -> set[int]:
     """Those of a leader's partitions whose disk is full, fails or hangs. The leader is asked once."""
-    answers = await _latest(cluster, {(topic, number): leader for number in partitions}, PROBE_REPLICA_ID)
+    answers = await _list_latest_offsets(cluster, {(topic, number): leader for number in partitions}, PROBE_REPLICA_ID)
     return {number for (_, number), answer in answers.items() if answer.error_code == KafkaStorageError.code}
 
 
-async def records_ends(cluster: Cluster, partitions: Iterable[tuple[str, int]]) -> dict[tuple[str, int], int]:
+async def fetch_record_end_offsets(
+    cluster: Cluster, partitions: Iterable[tuple[str, int]]
+) -> dict[tuple[str, int], int]:
     """The offset behind the last record that is not aborted, for the partitions whose leaders answer.
 
     Other brokers than Logeion tell the end of the log.
@@ -61,11 +63,11 @@ async def records_ends(cluster: Cluster, partitions: Iterable[tuple[str, int]]) 
     for where in partitions:
         with suppress(LogeionError):
             leaders[where] = cluster.metadata.leader(*where)
-    answers = await _latest(cluster, leaders, RECORDS_END_REPLICA_ID)
+    answers = await _list_latest_offsets(cluster, leaders, RECORDS_END_REPLICA_ID)
     return {where: answer.offset for where, answer in answers.items() if not answer.error_code}
 
 
-async def _latest(
+async def _list_latest_offsets(
     cluster: Cluster, leaders: Mapping[tuple[str, int], int], replica_id: int
 ) -> dict[tuple[str, int], ListOffsetsPartitionResponse]:
     """Each leader's answer to ListOffsets, by one request a node. Without an answer, the error is a time-out."""
@@ -73,8 +75,8 @@ async def _latest(
     # The broker must give up first, because only its answer tells the silent leaders from the others.
     timeout_ms = int(min(PATIENCE_S, cluster.deadline_s) * 500)
 
-    async def ask(node: int) -> None:
-        led = by_topic(where for where, leader in leaders.items() if leader == node)
+    async def query_leader(node: int) -> None:
+        led = partitions_by_topic(where for where, leader in leaders.items() if leader == node)
         wait_s = cluster.request_timeout_s + 1
         with suppress(LogeionError):
             answer = await list_offsets(
@@ -82,5 +84,5 @@ async def _latest(
             )
             found.update(answer.items())
 
-    await asyncio.gather(*map(ask, set(leaders.values())))
+    await asyncio.gather(*map(query_leader, set(leaders.values())))
     return found

@@ -33,7 +33,7 @@ LETTERS_KEPT_MS = 90 * 24 * 3600 * 1000
 ASK_S = 10.0
 
 
-def letters_topic(group: str) -> str:
+def default_dead_letter_topic(group: str) -> str:
     """The default topic for a queue's dead letters. Not every name of a group fits into that of a topic."""
     plain = re.sub(r"[^A-Za-z0-9._-]", "-", group)[:200]
     return f"dlq.{group}" if plain == group else f"dlq.{plain}-{zlib.crc32(group.encode()):08x}"
@@ -54,17 +54,17 @@ class QueueSetup:
             return True
         return False
 
-    async def settings(self) -> list[ConfigValue]:
+    async def fetch_settings(self) -> list[ConfigValue]:
         """All settings, as the broker that takes changes knows them."""
         return await self._cluster.retrying(
             lambda: self._admin.queue_configs(self._group, node=Controller(self._cluster).node),
             what=f"the settings of queue {self._group!r}",
         )
 
-    async def make_safe(self) -> None:
+    async def apply_safe_defaults(self) -> None:
         """Adds the safe settings that the queue lacks, and its dead-letter topic."""
-        found = await self.settings()
-        known, own = {setting.name for setting in found}, _own(found)
+        found = await self.fetch_settings()
+        known, own = {setting.name for setting in found}, _group_overrides(found)
         if DEAD_LETTER_TOPIC not in known:
             reason = "this cluster has no dead letters, which need Logeion or Apache Kafka 4.4"
             raise errors.ConfigError(f"queue {self._group!r} cannot be made safe: {reason}")
@@ -72,24 +72,28 @@ class QueueSetup:
             log.warning(
                 "queue %r: this cluster has no %s, so failed jobs are retried at once", self._group, RETRY_DELAY
             )
-        defaults = {DEAD_LETTER_TOPIC: letters_topic(self._group)} | SAFE
+        defaults = {DEAD_LETTER_TOPIC: default_dead_letter_topic(self._group)} | SAFE
         wanted = {key: own.get(key, value) for key, value in defaults.items() if key in known}
-        await self._prepare_topic(wanted[DEAD_LETTER_TOPIC])
-        await self.add(wanted)
+        await self._ensure_dead_letter_topic(wanted[DEAD_LETTER_TOPIC])
+        await self.add_missing_settings(wanted)
 
-    async def add(self, defaults: Mapping[str, str]) -> None:
+    async def add_missing_settings(self, defaults: Mapping[str, str]) -> None:
         """Sets those of the settings for which the queue has no value of its own."""
-        own = _own(await self.settings())
+        own = _group_overrides(await self.fetch_settings())
         if missing := {key: value for key, value in defaults.items() if key not in own}:
             await self._admin.alter_queue(self._group, set_values=missing)
         # Another first worker may just have set them. A leader that has not heard of them would skip or drop jobs.
         if missing or await self.is_new():
-            await self._cluster.retrying(lambda: self._check_known(defaults), what=f"settings of queue {self._group!r}")
+            await self._cluster.retrying(
+                lambda: self._check_settings_propagated(defaults), what=f"settings of queue {self._group!r}"
+            )
 
-    async def _check_known(self, keys: Collection[str]) -> None:
+    async def _check_settings_propagated(self, keys: Collection[str]) -> None:
         for node in list(self._cluster.metadata.brokers):
             with contextlib.suppress(ConnectError):
-                if unknown := set(keys) - set(_own(await self._admin.queue_configs(self._group, node=node))):
+                if unknown := set(keys) - set(
+                    _group_overrides(await self._admin.queue_configs(self._group, node=node))
+                ):
                     raise errors.RequestTimedOutError(f"broker {node} has not heard of {min(unknown)} yet")
 
     async def _find_offsets_retention_ms(self) -> int | None:
@@ -97,7 +101,7 @@ class QueueSetup:
         minutes = []
         try:
             async with asyncio.timeout(ASK_S):
-                for broker in (await Operations(self._cluster).describe()).nodes:
+                for broker in (await Operations(self._cluster).describe_cluster()).nodes:
                     if broker.fenced:
                         return None
                     found = await self._admin.broker_configs(broker.node, ["offsets.retention.minutes"])
@@ -106,7 +110,7 @@ class QueueSetup:
             return None
         return min(minutes, default=0) * 60_000 or None
 
-    async def _prepare_topic(self, name: str) -> None:
+    async def _ensure_dead_letter_topic(self, name: str) -> None:
         try:
             await self._admin.topic(name)
         except errors.UnknownTopicOrPartitionError:
@@ -134,6 +138,6 @@ class QueueSetup:
         )
 
 
-def _own(settings: list[ConfigValue]) -> dict[str, str]:
+def _group_overrides(settings: list[ConfigValue]) -> dict[str, str]:
     values = {setting.name: (setting.value or "").strip() for setting in settings if setting.source == "group"}
     return {key: value for key, value in values.items() if value}

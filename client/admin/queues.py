@@ -10,9 +10,9 @@ import msgspec
 from logeion.wire import apis
 from logeion.wire.errors import GroupAuthorizationFailedError, GroupIdNotFoundError, UnsupportedVersionError
 
-from ..errors import refusal
-from ..permissions import name_permission, needs_permission
-from ..positions import TopicPartition, by_topic
+from ..errors import error_from_code
+from ..permissions import add_missing_permission, needs_permission
+from ..positions import TopicPartition, partitions_by_topic
 from ..topics import TopicName, name_of
 from .groups import GroupInfo, GroupListing, GroupMember, Groups
 
@@ -48,7 +48,7 @@ class Backlog(msgspec.Struct, frozen=True):
 
 
 @contextlib.contextmanager
-def needs_queues() -> Iterator[None]:
+def explain_unsupported_queues() -> Iterator[None]:
     """Says what an UnsupportedVersionError of a share request means."""
     try:
         yield
@@ -66,14 +66,16 @@ class Queues(Groups):
     async def queue(self, name: str) -> GroupInfo:
         """One queue with its workers. Raises GroupIdNotFoundError."""
         request = apis.ShareGroupDescribeRequest(group_ids=[name])
-        with needs_queues():
+        with explain_unsupported_queues():
             found = (
-                await self._group_calls.ask(name, SHARE_GROUP_DESCRIBE, request, apis.ShareGroupDescribeResponse)
+                await self._group_calls.call_coordinator(
+                    name, SHARE_GROUP_DESCRIBE, request, apis.ShareGroupDescribeResponse
+                )
             ).groups[0]
             if found.error_code == GroupIdNotFoundError.code:
                 raise GroupIdNotFoundError(f"there is no queue {name!r}")
             with needs_permission("DESCRIBE", group=name):
-                _check(found.error_code, found.error_message, f"queue {name!r}")
+                _raise_if_error(found.error_code, found.error_message, f"queue {name!r}")
         workers = [
             GroupMember(
                 member.member_id,
@@ -98,25 +100,27 @@ class Queues(Groups):
             [apis.DescribeShareGroupOffsetsRequestGroup(name)], include_counts=True
         )
 
-        async def ask() -> dict[TopicPartition, Backlog]:
-            answer = await self._group_calls.ask_once(
+        async def fetch_backlog_once() -> dict[TopicPartition, Backlog]:
+            answer = await self._group_calls.call_coordinator_once(
                 name, DESCRIBE_OFFSETS, request, apis.DescribeShareGroupOffsetsResponse
             )
             with needs_permission("DESCRIBE", group=name):
-                _check(answer.groups[0].error_code, answer.groups[0].error_message, f"queue {name!r}")
+                _raise_if_error(answer.groups[0].error_code, answer.groups[0].error_message, f"queue {name!r}")
             found = {}
             for topic in answer.groups[0].topics:
                 for row in topic.partitions:
                     where = TopicPartition(topic.topic_name, row.partition_index)
-                    _check(row.error_code, row.error_message, f"{where.topic}[{where.partition}] of queue {name!r}")
+                    _raise_if_error(
+                        row.error_code, row.error_message, f"{where.topic}[{where.partition}] of queue {name!r}"
+                    )
                     counts = () if row.counts is None else msgspec.structs.astuple(row.counts)
                     found[where] = Backlog(
                         *(figure if figure >= 0 else None for figure in (row.start_offset, row.lag, *counts))
                     )
             return dict(sorted(found.items()))
 
-        with needs_queues():
-            return await self._cluster.retrying(ask, what=f"the backlog of queue {name!r}")
+        with explain_unsupported_queues():
+            return await self._cluster.retrying(fetch_backlog_once, what=f"the backlog of queue {name!r}")
 
     async def reset_queue(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
         """Makes all records from these offsets on new jobs. Raises NonEmptyGroupError if the queue has workers."""
@@ -125,37 +129,41 @@ class Queues(Groups):
                 topic,
                 [apis.AlterShareGroupOffsetsRequestPartition(n, offsets[TopicPartition(topic, n)]) for n in numbers],
             )
-            for topic, numbers in by_topic(offsets).items()
+            for topic, numbers in partitions_by_topic(offsets).items()
         ]
         request = apis.AlterShareGroupOffsetsRequest(name, topics)
-        with needs_queues(), needs_permission("READ", group=name):
-            answer = await self._group_calls.ask(name, ALTER_OFFSETS, request, apis.AlterShareGroupOffsetsResponse)
-            _check(answer.error_code, answer.error_message, f"queue {name!r}")
+        with explain_unsupported_queues(), needs_permission("READ", group=name):
+            answer = await self._group_calls.call_coordinator(
+                name, ALTER_OFFSETS, request, apis.AlterShareGroupOffsetsResponse
+            )
+            _raise_if_error(answer.error_code, answer.error_message, f"queue {name!r}")
         for topic in answer.responses:
             for row in topic.partitions:
                 with needs_permission("READ", topic=topic.topic_name):
-                    _check(row.error_code, row.error_message, f"{topic.topic_name}[{row.partition_index}]")
+                    _raise_if_error(row.error_code, row.error_message, f"{topic.topic_name}[{row.partition_index}]")
 
     async def delete_queue(self, name: str, *, topics: Iterable[TopicName] | None = None) -> None:
         """Deletes a queue, or only its state in ``topics``. Raises GroupIdNotFoundError, NonEmptyGroupError."""
         try:
             await self.queue(name)
         except GroupAuthorizationFailedError as error:
-            raise name_permission(error, "DELETE") from None
+            raise add_missing_permission(error, "DELETE") from None
         if topics is None:
             await self.delete_group(name)
             return
         request = apis.DeleteShareGroupOffsetsRequest(
             name, [apis.DeleteShareGroupOffsetsRequestTopic(name_of(topic)) for topic in topics]
         )
-        answer = await self._group_calls.ask(name, DELETE_OFFSETS, request, apis.DeleteShareGroupOffsetsResponse)
+        answer = await self._group_calls.call_coordinator(
+            name, DELETE_OFFSETS, request, apis.DeleteShareGroupOffsetsResponse
+        )
         with needs_permission("DELETE", group=name):
-            _check(answer.error_code, answer.error_message, f"queue {name!r}")
+            _raise_if_error(answer.error_code, answer.error_message, f"queue {name!r}")
         for topic in answer.responses:
             with needs_permission("READ", topic=topic.topic_name):
-                _check(topic.error_code, topic.error_message, f"topic {topic.topic_name!r} of queue {name!r}")
+                _raise_if_error(topic.error_code, topic.error_message, f"topic {topic.topic_name!r} of queue {name!r}")
 
 
-def _check(code: int, message: str | None, about: str) -> None:
+def _raise_if_error(code: int, message: str | None, about: str) -> None:
     if code:
-        raise refusal(code, about, message)
+        raise error_from_code(code, about, message)

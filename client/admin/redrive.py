@@ -18,7 +18,7 @@ import msgspec
 from logeion.wire.batch import BatchHeader, verify_crc
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError, TopicAuthorizationFailedError
 from logeion.wire.receipts import REDRIVE_PREFIX
-from logeion.wire.records import Record, batch_records
+from logeion.wire.records import Record, decode_batch_records
 
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.group_offsets import GroupOffsets
@@ -28,7 +28,7 @@ from ..net.cluster import Cluster
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
 from ..producer.producer import Producer
 from .group_lock import GroupLock
-from .places import Place, Placed, find_place
+from .places import Place, Placed, resolve_target_offsets
 
 LETTER_PREFIX = "__dlq.errors."
 REDRIVE_HEADER = "logeion.redrive.group"
@@ -63,37 +63,39 @@ class Letter:
     job: Record
 
 
-def progress_group(queue: str) -> str:
+def progress_group_id(queue: str) -> str:
     """The consumer group that remembers how far the queue's dead letters were sent back."""
     return REDRIVE_PREFIX + queue
 
 
-def unpacked(batch: memoryview, header: BatchHeader) -> list[Record]:
+def decode_batch(batch: memoryview, header: BatchHeader) -> list[Record]:
     """The records of a batch, within a client's limit. A node's console has lower limits."""
     verify_crc(batch, header)
-    return batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
+    return decode_batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
 
 
-async def logs_of(cluster: Cluster, topic: str) -> dict[TopicPartition, Placed]:
+async def fetch_offset_ranges(cluster: Cluster, topic: str) -> dict[TopicPartition, Placed]:
     """The start and the end of each partition. Raises KafkaError."""
     partitions = (await cluster.topic(topic, fresh=True)).partitions
-    return await find_place(cluster, [TopicPartition(topic, row.index) for row in partitions], Place())
+    return await resolve_target_offsets(cluster, [TopicPartition(topic, row.index) for row in partitions], Place())
 
 
-def letter_of(record: Record, queue: str) -> Letter | None:
+def parse_dead_letter(record: Record, queue: str) -> Letter | None:
     """The record as a dead letter of this queue; None for any other record. Several queues may share the topic."""
-    about = {name.removeprefix(LETTER_PREFIX): value or b"" for name, value in record.headers if _is_note(name)}
+    about = {
+        name.removeprefix(LETTER_PREFIX): value or b"" for name, value in record.headers if _is_dead_letter_header(name)
+    }
     try:
         if about["group"].decode() != queue:
             return None
         place, offset = TopicPartition(about["topic"].decode(), int(about["partition"])), int(about["offset"])
     except (KeyError, ValueError):
         return None
-    own = [header for header in record.headers if not _is_note(header[0])]
+    own = [header for header in record.headers if not _is_dead_letter_header(header[0])]
     return Letter(record.offset, place, offset, Record(key=record.key, value=record.value, headers=own))
 
 
-def job_of(letter: Letter, original: Record | None) -> Record | None:
+def record_to_resend(letter: Letter, original: Record | None) -> Record | None:
     """The record to send; None if there is none. Apache Kafka's letters lack the headers, and by default the rest."""
     job = letter.job
     if job.key is None and job.value is None and not job.headers:
@@ -101,7 +103,7 @@ def job_of(letter: Letter, original: Record | None) -> Record | None:
     return original if original is not None and (original.key, original.value) == (job.key, job.value) else job
 
 
-def _stuck(error: LogeionError, group: str, where: TopicPartition, offset: int) -> ClientError:
+def _stuck_letter_error(error: LogeionError, group: str, where: TopicPartition, offset: int) -> ClientError:
     skip = f"logeion group reset {shlex.quote(group)} -t {where.topic}:{where.partition} --to-offset {offset + 1}"
     return ClientError(
         f"the dead letter {where.topic}[{where.partition}] offset {offset} cannot be sent: {said(error)}",
@@ -109,7 +111,7 @@ def _stuck(error: LogeionError, group: str, where: TopicPartition, offset: int) 
     )
 
 
-def _is_note(header: str) -> bool:
+def _is_dead_letter_header(header: str) -> bool:
     return header.startswith(LETTER_PREFIX)
 
 
@@ -123,7 +125,7 @@ class Redrive:
         letters_topic: str,
         topics: Collection[str],
         to: str | None,
-        unpack: Unpack = unpacked,
+        unpack: Unpack = decode_batch,
         together: int = TOGETHER,
     ) -> None:
         self._cluster, self._queue, self._letters_topic = cluster, queue, letters_topic
@@ -137,39 +139,39 @@ class Redrive:
         if self._to is not None:
             await self._cluster.topic(self._to, fresh=True)
         if dry_run:
-            return await self._run(limit, None)
-        lock = GroupLock(self._cluster, progress_group(self._queue), f"redrive of queue {self._queue!r}")
-        async with lock.held():
-            return await self._run(limit, lock)
+            return await self._resend_or_count(limit, None)
+        lock = GroupLock(self._cluster, progress_group_id(self._queue), f"redrive of queue {self._queue!r}")
+        async with lock.hold():
+            return await self._resend_or_count(limit, lock)
 
-    async def _run(self, limit: int | None, lock: GroupLock | None) -> Redriven:
+    async def _resend_or_count(self, limit: int | None, lock: GroupLock | None) -> Redriven:
         """Without the lock, the letters are only counted."""
-        group = progress_group(self._queue)
+        group = progress_group_id(self._queue)
         done = await GroupOffsets(self._cluster).offsets(group)
         size = 1  # the first letter goes alone, because an earlier redrive may have stopped at it
         async with Producer(self._cluster, max_request_size=REQUEST_BYTES_MAX) as producer:
-            for where, (start, _, end) in (await logs_of(self._cluster, self._letters_topic)).items():
+            for where, (start, _, end) in (await fetch_offset_ranges(self._cluster, self._letters_topic)).items():
                 offset = done.get(where, -1)
-                async for letters in self._letters(where, offset if start <= offset <= end else start, end):
+                async for letters in self._read_dead_letters(where, offset if start <= offset <= end else start, end):
                     while letters:
                         left = size if limit is None else limit - self._sent.total() - self._empty
                         if left <= 0:
                             return Redriven(dict(self._sent), self._empty)
                         some = letters[: min(left, size)]
                         del letters[: len(some)]
-                        refused = await self._send(some, producer if lock else None)
+                        refused = await self._resend_letters(some, producer if lock else None)
                         size = min(2 * size, self._together)
                         if lock is None:
                             continue
                         # A broker refuses a whole batch for one record. So each refused job gets a try of its own.
                         for letter in refused:
-                            if error := (await self._send([letter], producer)).get(letter):
+                            if error := (await self._resend_letters([letter], producer)).get(letter):
                                 await lock.commit(where, letter.at)
-                                raise _stuck(error, group, where, letter.at) from error
+                                raise _stuck_letter_error(error, group, where, letter.at) from error
                         await lock.commit(where, some[-1].at + 1)
         return Redriven(dict(self._sent), self._empty)
 
-    async def _letters(self, where: TopicPartition, start: int, end: int) -> AsyncIterator[list[Letter]]:
+    async def _read_dead_letters(self, where: TopicPartition, start: int, end: int) -> AsyncIterator[list[Letter]]:
         """The queue's letters between these offsets, some at a time."""
         scan = Scan(self._cluster, where, (await self._cluster.topic(where.topic)).topic_id, committed=False)
         letters: list[Letter] = []
@@ -177,7 +179,7 @@ class Redrive:
         try:
             async for header, batch, shown in scan.batches(start, end):
                 records = [record for record in self._unpack(batch, header) if record.offset >= start] if shown else []
-                letters += filter(None, (letter_of(record, self._queue) for record in records))
+                letters += filter(None, (parse_dead_letter(record, self._queue) for record in records))
                 size += header.size
                 if len(letters) >= self._together or size >= FETCH_BYTES:
                     yield letters
@@ -187,7 +189,7 @@ class Redrive:
             raise ClientError(f"old letters of {where.topic!r} were deleted meanwhile", "redrive again") from error
         yield letters
 
-    async def _send(self, letters: Sequence[Letter], producer: Producer | None) -> dict[Letter, LogeionError]:
+    async def _resend_letters(self, letters: Sequence[Letter], producer: Producer | None) -> dict[Letter, LogeionError]:
         """Returns the letters that were not acknowledged, in order. Without a producer the letters are only counted."""
         # A letter's headers are not trusted to choose just any topic.
         if self._to is None and (strange := {letter.place.topic for letter in letters}.difference(self._topics)):
@@ -195,10 +197,10 @@ class Redrive:
                 f"dead letters name the topic {min(strange)!r}, which queue {self._queue!r} does not read",
                 "name the topic that shall get the letters (--to TOPIC)",
             )
-        originals = await self._originals(letters)
+        originals = await self._fetch_original_jobs(letters)
         deliveries = {}
         for letter in letters:
-            job = job_of(letter, originals.get((letter.place, letter.offset)))
+            job = record_to_resend(letter, originals.get((letter.place, letter.offset)))
             if job is None:
                 self._empty += 1
                 continue
@@ -223,7 +225,7 @@ class Redrive:
                 self._sent[self._to or letter.place.topic] -= 1
         return refused
 
-    async def _originals(self, letters: Sequence[Letter]) -> dict[tuple[TopicPartition, int], Record]:
+    async def _fetch_original_jobs(self, letters: Sequence[Letter]) -> dict[tuple[TopicPartition, int], Record]:
         """The jobs of the letters without headers of their own, as far as their topics still have them."""
         wanted: dict[TopicPartition, set[int]] = {}
         for letter in letters:

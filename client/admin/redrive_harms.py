@@ -10,7 +10,7 @@ from logeion.wire import apis, errors
 from logeion.wire.receipts import is_receipt
 from logeion.wire.schema.groups import HiddenReaders
 
-from ..consumer.scan import for_each
+from ..consumer.scan import for_each_concurrently
 from ..net.cluster import Cluster
 from .admin import Admin
 from .groups import LIST_GROUPS, GroupListing
@@ -21,7 +21,7 @@ IDLE_MAX = 1_000
 _HIDDEN = "groups that this user may not describe"
 
 
-async def harms_of(
+async def find_redrive_side_effects(
     cluster: Cluster, name: str, topics: Iterable[str], warn: Callable[[str], object] = lambda text: None
 ) -> list[str]:
     """What else a second copy of a job of queue ``name`` would do in these topics. Raises LogeionError.
@@ -37,11 +37,11 @@ async def harms_of(
         groups = [group for group in groups if not group.idle]
     read: dict[GroupListing, set[str] | None] = {}
 
-    async def note(group: GroupListing) -> None:
-        read[group] = await _find_topics(admin, group)
+    async def record_group_topics(group: GroupListing) -> None:
+        read[group] = await _topics_read_by_group(admin, group)
 
-    await for_each(groups, note)
-    by_broker = await _ask_for_hidden_readers(cluster, targets)
+    await for_each_concurrently(groups, record_group_topics)
+    by_broker = await _fetch_hidden_readers(cluster, targets)
     harms = []
     for topic in targets:
         readers = [group for group in groups if topic in (read[group] or ())]
@@ -52,7 +52,7 @@ async def harms_of(
         idle = [group.group for group in readers if group.idle][:10]
         if idle := idle + [_HIDDEN] * any(row.idle for row in hidden):
             warn(f"idle groups of topic {topic!r} may get the jobs a second time ({', '.join(idle)})")
-        if len(hidden) < len(by_broker) and (None in read.values() or not await _lists_all_groups(admin)):
+        if len(hidden) < len(by_broker) and (None in read.values() or not await _can_list_all_groups(admin)):
             warn(f"a broker cannot tell whether {_HIDDEN} read topic {topic!r}; they would get the jobs a second time")
         settings = {setting.name: setting.value or "" for setting in await admin.topic_configs(topic)}
         if "compact" in settings.get("cleanup.policy", ""):
@@ -60,7 +60,7 @@ async def harms_of(
     return harms
 
 
-async def _find_topics(admin: Admin, group: GroupListing) -> set[str] | None:
+async def _topics_read_by_group(admin: Admin, group: GroupListing) -> set[str] | None:
     """The topics that this group reads; None if the user may not describe the group."""
     try:
         if group.kind.lower() == SHARE:
@@ -74,12 +74,12 @@ async def _find_topics(admin: Admin, group: GroupListing) -> set[str] | None:
         return None
 
 
-async def _ask_for_hidden_readers(cluster: Cluster, topics: list[str]) -> list[dict[str, HiddenReaders]]:
+async def _fetch_hidden_readers(cluster: Cluster, topics: list[str]) -> list[dict[str, HiddenReaders]]:
     """Each broker's answer, by topic. Those of Kafka and of Logeion 0.3.0 are empty."""
     # The filter keeps the list of groups out of the response.
     request = apis.ListGroupsRequest(states_filter=["Dead"], hidden_readers_of=topics)
 
-    async def ask() -> list[dict[str, HiddenReaders]]:
+    async def query_all_brokers() -> list[dict[str, HiddenReaders]]:
         await cluster.refresh(())
         found = []
         for node in list(cluster.metadata.brokers):
@@ -89,10 +89,10 @@ async def _ask_for_hidden_readers(cluster: Cluster, topics: list[str]) -> list[d
             found.append({row.topic: row for row in answer.hidden_readers})
         return found
 
-    return await cluster.retrying(ask, what="the readers of the topics")
+    return await cluster.retrying(query_all_brokers, what="the readers of the topics")
 
 
-async def _lists_all_groups(admin: Admin) -> bool:
+async def _can_list_all_groups(admin: Admin) -> bool:
     """The whole list of groups needs the same permission as the list of ACLs."""
     try:
         with contextlib.suppress(errors.SecurityDisabledError):

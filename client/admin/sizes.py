@@ -40,31 +40,34 @@ async def topic_sizes(cluster: Cluster, topics: Sequence[TopicInfo], within_s: f
     records: Figures = {}
     sizes: Figures = {}
 
-    async def ask(node: int) -> None:
+    async def query_leader(node: int) -> None:
         with contextlib.suppress(LogeionError, TimeoutError):
             async with clock.timeout(within_s):
-                starts = await _offsets(cluster, node, led[node], EARLIEST)
-                ends = await _offsets(cluster, node, led[node], LATEST)
+                starts = await _fetch_offsets(cluster, node, led[node], EARLIEST)
+                ends = await _fetch_offsets(cluster, node, led[node], LATEST)
                 records.update({where: ends[where] - starts[where] for where in starts.keys() & ends.keys()})
-                sizes.update(await _sizes(cluster, node, led[node]))
+                sizes.update(await _fetch_partition_sizes(cluster, node, led[node]))
 
-    await asyncio.gather(*map(ask, led))
-    return {topic.name: TopicSize(_total(topic, records), _total(topic, sizes)) for topic in topics}
+    await asyncio.gather(*map(query_leader, led))
+    return {
+        topic.name: TopicSize(_sum_over_partitions(topic, records), _sum_over_partitions(topic, sizes))
+        for topic in topics
+    }
 
 
-def _total(topic: TopicInfo, figures: Figures) -> int | None:
+def _sum_over_partitions(topic: TopicInfo, figures: Figures) -> int | None:
     try:
         return sum(figures[topic.name, partition.index] for partition in topic.partitions)
     except KeyError:
         return None
 
 
-async def _offsets(cluster: Cluster, node: int, led: Mapping[str, list[int]], which: int) -> Figures:
+async def _fetch_offsets(cluster: Cluster, node: int, led: Mapping[str, list[int]], which: int) -> Figures:
     answer = await list_offsets(cluster, node, led, which)
     return {where: entry.offset for where, entry in answer.items() if not entry.error_code}
 
 
-async def _sizes(cluster: Cluster, node: int, led: Mapping[str, list[int]]) -> Figures:
+async def _fetch_partition_sizes(cluster: Cluster, node: int, led: Mapping[str, list[int]]) -> Figures:
     request = DescribeLogDirsRequest(topics=[DescribableLogDirTopic(topic=t, partitions=p) for t, p in led.items()])
     answer = cast(DescribeLogDirsResponse, await cluster.call(DESCRIBE_LOG_DIRS, request, node=node))
     return {

@@ -8,7 +8,7 @@ from logeion.wire.apis import DESCRIBE_TIERS, DescribeTiersRequest, DescribeTier
 from logeion.wire.errors import for_code
 
 from ..net.cluster import Cluster
-from ..permissions import name_permission
+from ..permissions import add_missing_permission
 
 
 async def describe_tiers(cluster: Cluster, node: int, topic: str | None = None) -> DescribeTiersResponse:
@@ -20,5 +20,5 @@ async def describe_tiers(cluster: Cluster, node: int, topic: str | None = None) 
         refused = for_code(answer.error_code)(
             answer.error_message or f"node {node} does not describe its tiered storage"
         )
-        raise name_permission(refused, "DESCRIBE")
+        raise add_missing_permission(refused, "DESCRIBE")
     return answer

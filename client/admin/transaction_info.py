@@ -98,7 +98,7 @@ class HangingTransaction(msgspec.Struct, frozen=True):
         )
 
 
-def hanging(
+def find_hanging_transactions(
     producers: Iterable[ProducerInfo], coordinated: Iterable[TransactionInfo], now_ms: int
 ) -> list[HangingTransaction]:
     """The open transactions of ``producers`` that are not among the ``coordinated`` ones, or are overdue there."""

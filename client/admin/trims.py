@@ -14,12 +14,12 @@ from logeion.wire.receipts import is_receipt
 from .. import clock
 from ..consumer.consumer import EARLIEST, LIST_OFFSETS
 from ..consumer.group_offsets import GROUPS_TOGETHER, GroupOffsets
-from ..consumer.scan import for_each
+from ..consumer.scan import for_each_concurrently
 from ..net.cluster import Cluster
-from ..positions import TopicPartition, by_topic
+from ..positions import TopicPartition, partitions_by_topic
 from .groups import GroupListing
 from .places import Placed
-from .probe import records_ends
+from .probe import fetch_record_end_offsets
 from .queues import SHARE, Queues
 
 # How long the console, and a trim that asks nobody, look for the groups that lose records.
@@ -39,7 +39,7 @@ class TrimEffects(NamedTuple):
     unread: dict[str, int]
     all_groups: bool
 
-    def as_fields(self) -> dict[str, object]:
+    def to_json_fields(self) -> dict[str, object]:
         """The fields of the command's and the route's JSON."""
         groups = [{"group": group, "unread": unread} for group, unread in self.unread.items()]
         return {"freed_bytes": self.freed_bytes, "groups": groups, "all_groups": self.all_groups}
@@ -53,38 +53,38 @@ async def predict_trim(cluster: Cluster, plan: Cuts, within_s: float) -> TrimEff
     freed, unread, all_groups = None, dict[GroupListing, int](), False
     with suppress(LogeionError, TimeoutError):
         async with clock.timeout(within_s):
-            await cluster.refresh(list(by_topic(cuts)))
-            freed = await _count_bytes(cluster, cuts)
+            await cluster.refresh(list(partitions_by_topic(cuts)))
+            freed = await _count_freed_bytes(cluster, cuts)
             all_groups = await _count_unread(cluster, cuts, unread)
     groups = sorted(unread, key=lambda listed: (listed.idle, -unread[listed], listed.group))
     return TrimEffects(freed, {listed.group: unread[listed] for listed in groups}, all_groups)
 
 
-async def _count_bytes(cluster: Cluster, cuts: Cuts) -> int | None:
+async def _count_freed_bytes(cluster: Cluster, cuts: Cuts) -> int | None:
     leaders = {where: cluster.metadata.leader(*where) for where in cuts}
     sizes: list[int] = []
 
-    def make_row(where: TopicPartition) -> apis.ListOffsetsPartition:
+    def build_partition_request(where: TopicPartition) -> apis.ListOffsetsPartition:
         return apis.ListOffsetsPartition(where.partition, timestamp=EARLIEST, trim_offset=cuts[where].offset)
 
-    async def ask(node: int) -> None:
+    async def fetch_freed_bytes(node: int) -> None:
         topics = [
-            apis.ListOffsetsTopic(name, [make_row(TopicPartition(name, index)) for index in indexes])
-            for name, indexes in by_topic(where for where in cuts if leaders[where] == node).items()
+            apis.ListOffsetsTopic(name, [build_partition_request(TopicPartition(name, index)) for index in indexes])
+            for name, indexes in partitions_by_topic(where for where in cuts if leaders[where] == node).items()
         ]
         with suppress(LogeionError):
             answer = await cluster.call(LIST_OFFSETS, apis.ListOffsetsRequest(-1, 0, topics), node=node)
             for topic in cast(apis.ListOffsetsResponse, answer).topics:
                 sizes.extend(row.freed_bytes for row in topic.partitions if row.freed_bytes >= 0)
 
-    await asyncio.gather(*map(ask, set(leaders.values())))
+    await asyncio.gather(*map(fetch_freed_bytes, set(leaders.values())))
     return sum(sizes) if len(sizes) == len(cuts) else None
 
 
 async def _count_unread(cluster: Cluster, cuts: Cuts, unread: dict[GroupListing, int]) -> bool:
     """Fills ``unread``, which so outlasts a timeout. Returns whether all groups have answered."""
     admin, all_groups = Queues(cluster), True
-    ends = await records_ends(cluster, cuts)
+    ends = await fetch_record_end_offsets(cluster, cuts)
     groups = [listed for listed in await admin.groups() if not is_receipt(listed.group)]
     topics = {where.topic for where in cuts}
 
@@ -102,7 +102,7 @@ async def _count_unread(cluster: Cluster, cuts: Cuts, unread: dict[GroupListing,
             return {}
         return {where: offsets[where].offset if where in offsets else 0 for where in cuts if where.topic in read}
 
-    async def count(listed: GroupListing) -> None:
+    async def count_group_unread(listed: GroupListing) -> None:
         nonlocal all_groups
         try:
             positions = await find_positions(listed)
@@ -121,6 +121,6 @@ async def _count_unread(cluster: Cluster, cuts: Cuts, unread: dict[GroupListing,
     for at in range(0, len(groups), GROUPS_TOGETHER):
         some = groups[at : at + GROUPS_TOGETHER]
         names = [listed.group for listed in some if listed.kind.lower() != SHARE]
-        committed = await GroupOffsets(cluster).committed_of(names)
-        await for_each(some, count)
+        committed = await GroupOffsets(cluster).committed_for_groups(names)
+        await for_each_concurrently(some, count_group_unread)
     return all_groups

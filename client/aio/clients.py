@@ -11,12 +11,12 @@ from ..arguments import checks_arguments
 from ..consumer.forgotten import Finalizer
 from ..consumer.member import Callback
 from ..errors import ClosedError
-from ..net.cluster import Cluster, lone_cluster
+from ..net.cluster import Cluster, build_standalone_cluster
 from ..producer.producer import Producer as CoreProducer
 from ..producer.transaction_offsets import GroupIdentity, Offsets
-from ..settings import StandaloneConsumerSettings, StandaloneProducerSettings, checked
+from ..settings import StandaloneConsumerSettings, StandaloneProducerSettings, validate_settings
 from ..topics import Topic
-from .subscriber import Subscriber, source_of, typed
+from .subscriber import Subscriber, to_topic_objects, transaction_source_for
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -69,14 +69,14 @@ class Producer(CoreProducer):
         self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[StandaloneProducerSettings]
     ) -> None:
         """A producer with its own connection; ``Client.producer`` shares the client's. Raises ConfigError."""
-        taken = checked(StandaloneProducerSettings, settings, config)
-        cluster = lone_cluster(taken)
+        taken = validate_settings(StandaloneProducerSettings, settings, config)
+        cluster = build_standalone_cluster(taken)
         super().__init__(cluster, **taken)
         self._own_cluster, self._open_clients = cluster, None
 
     @classmethod
     def of(cls, cluster: Cluster, left: OpenClients, settings: Mapping[str, Any]) -> Producer:
-        """Internal: a producer on a shared connection, from settings that are already ``checked``. Raises
+        """Internal: a producer on a shared connection, from settings that are already ``validate_settings``. Raises
         ConfigError."""
         self = cls.__new__(cls)
         CoreProducer.__init__(self, cluster, **settings)
@@ -105,7 +105,7 @@ class Producer(CoreProducer):
         if not self._sender.started:
             await super().__aenter__()
 
-    async def _start_by_use(self) -> None:
+    async def _start_on_first_use(self) -> None:
         if not self._sender.started:
             await self._start()
             if self._open_clients is not None:
@@ -117,7 +117,7 @@ class Producer(CoreProducer):
 
         Returns the number of partitions. Raises KafkaError, RegistryError.
         """
-        await self._start_by_use()  # no record can be placed before ``prepare``, so the sender is started in time
+        await self._start_on_first_use()  # no record can be placed before ``prepare``, so the sender is started in time
         return await super().prepare(topic, auto_create=auto_create)
 
     @contextlib.asynccontextmanager
@@ -133,7 +133,7 @@ class Producer(CoreProducer):
             yield
             await self.commit_transaction()
         except BaseException as error:
-            await self.transactions.abort_after(error)
+            await self.transactions.abort_after_error(error)
             raise
 
     async def init_transactions(self) -> None:
@@ -141,13 +141,13 @@ class Producer(CoreProducer):
 
         The producer's own ``with`` and its first transaction do this, too. Raises TransactionError.
         """
-        await self._start_by_use()
-        await self.transactions.init()
+        await self._start_on_first_use()
+        await self.transactions.init_transactions()
 
     async def begin_transaction(self, *consumers: Subscriber[Any, Any]) -> None:
         """Opens a transaction; see ``transaction`` for ``consumers``. Raises TransactionError, ConfigError."""
-        await self._start_by_use()
-        sources = [source_of(consumer) for consumer in consumers]
+        await self._start_on_first_use()
+        sources = [transaction_source_for(consumer) for consumer in consumers]
         await self.transactions.begin(sources)
 
     @checks_arguments
@@ -227,11 +227,11 @@ class Consumer(Subscriber[K, V]):
         **settings: Unpack[StandaloneConsumerSettings],
     ) -> None:
         """A consumer with its own connection; ``Client.consume`` shares the client's. Raises ConfigError."""
-        taken = checked(StandaloneConsumerSettings, settings, config)
-        cluster = lone_cluster(taken)
+        taken = validate_settings(StandaloneConsumerSettings, settings, config)
+        cluster = build_standalone_cluster(taken)
         taken.pop("request_timeout_ms", None)
         super().__init__(
-            cluster, typed(topics), on_assigned=on_assigned, on_revoked=on_revoked, on_lost=on_lost, **taken
+            cluster, to_topic_objects(topics), on_assigned=on_assigned, on_revoked=on_revoked, on_lost=on_lost, **taken
         )
         self._own_cluster, self._open_clients = cluster, None
 
@@ -244,12 +244,12 @@ class Consumer(Subscriber[K, V]):
         told: tuple[Callback | None, Callback | None, Callback | None],
         settings: Mapping[str, Any],
     ) -> Consumer[Any, Any]:
-        """Internal: a consumer on a shared connection, from settings that are already ``checked``. Raises
+        """Internal: a consumer on a shared connection, from settings that are already ``validate_settings``. Raises
         ConfigError."""
         self = cls.__new__(cls)
         assigned, revoked, lost = told
         Subscriber.__init__(
-            self, cluster, typed(topics), on_assigned=assigned, on_revoked=revoked, on_lost=lost, **settings
+            self, cluster, to_topic_objects(topics), on_assigned=assigned, on_revoked=revoked, on_lost=lost, **settings
         )
         self._own_cluster, self._open_clients = None, left
         return self
@@ -269,13 +269,13 @@ class Consumer(Subscriber[K, V]):
                 raise
         if self.member is not None and self._finalizer is None:
             self._finalizer = Finalizer(self, Consumer.close, asyncio.get_running_loop())
-            self._finalizer.watch(self.member)
+            self._finalizer.watch_member(self.member)
         await super()._start()
         if self._open_clients is not None:
-            self._open_clients.add(self._stand_in)
+            self._open_clients.add(self._self_or_finalizer_proxy)
 
     @property
-    def _stand_in(self) -> Consumer[K, V]:
+    def _self_or_finalizer_proxy(self) -> Consumer[K, V]:
         return self if self._finalizer is None else self._finalizer.stand_in
 
     async def _disconnect(self) -> None:
@@ -285,6 +285,6 @@ class Consumer(Subscriber[K, V]):
             if self._finalizer is not None:
                 self._finalizer.cancel()
             if self._open_clients is not None:
-                self._open_clients.discard(self._stand_in)
+                self._open_clients.discard(self._self_or_finalizer_proxy)
             if self._own_cluster is not None:
                 await self._own_cluster.close()

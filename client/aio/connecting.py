@@ -9,19 +9,19 @@ from logeion.wire.errors import ConfigError
 
 from ..admin.admin import Admin
 from ..arguments import checks_arguments
-from ..consumer.closing import to_the_end
+from ..consumer.closing import run_to_completion
 from ..consumer.consumer import Consumer
 from ..consumer.member import Callback
 from ..net.cluster import Cluster
-from ..profiles import with_profile
+from ..profiles import merge_with_profile
 from ..settings import (
     ClientSettings,
     ConsumerSettings,
     FetchSettings,
     ProducerSettings,
     QueueSettings,
-    checked,
     cluster_settings,
+    validate_settings,
 )
 from ..topics import Topic
 from .clients import Consumer as GroupConsumer
@@ -58,21 +58,21 @@ class Client:
             # After a cancellation, closing must not wait for a flush.
             await self._open_clients.close(flush=kind is None or issubclass(kind, Exception), raising=kind is None)
         finally:
-            await to_the_end(self.cluster.close)
+            await run_to_completion(self.cluster.close)
 
     def producer(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ProducerSettings]) -> Producer:
         """A producer on this client's connection; see ``ProducerSettings`` for the settings.
 
         ``config`` takes settings by Kafka's dotted names. Raises ConfigError.
         """
-        return Producer.of(self.cluster, self._open_clients, checked(ProducerSettings, settings, config))
+        return Producer.of(self.cluster, self._open_clients, validate_settings(ProducerSettings, settings, config))
 
     def consumer(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[FetchSettings]) -> Consumer:
         """A consumer without a group, for partitions that you ``assign``; see ``Consumer`` for the settings.
 
         Raises ConfigError.
         """
-        return Consumer(self.cluster, **checked(FetchSettings, settings, config))
+        return Consumer(self.cluster, **validate_settings(FetchSettings, settings, config))
 
     @overload
     def consume(
@@ -114,7 +114,7 @@ class Client:
         """
         if group is not None:
             settings["group_id"] = group
-        taken = checked(ConsumerSettings, settings, config)
+        taken = validate_settings(ConsumerSettings, settings, config)
         return GroupConsumer.of(self.cluster, self._open_clients, topics, (on_assigned, on_revoked, on_lost), taken)
 
     @overload
@@ -138,7 +138,9 @@ class Client:
 
         See ``QueueSettings`` for the settings. Raises ConfigError.
         """
-        return Queue(self.cluster, topics, group, checked(QueueSettings, settings, config), left=self._open_clients)
+        return Queue(
+            self.cluster, topics, group, validate_settings(QueueSettings, settings, config), left=self._open_clients
+        )
 
 
 @checks_arguments
@@ -153,19 +155,19 @@ def connect(
     Without an address here or in the settings, it uses ``LOGEION_BOOTSTRAP``, or else localhost:9092.
     The client connects at ``async with``, which raises ConnectError if no broker answers. Raises ConfigError.
     """
-    return Client(cluster_of(bootstrap, config, settings))
+    return Client(build_cluster(bootstrap, config, settings))
 
 
-def cluster_of(
+def build_cluster(
     bootstrap: str | Sequence[str] | None, config: Mapping[str, Any] | None, settings: Mapping[str, Any]
 ) -> Cluster:
     """A cluster from a client's arguments, not connected yet. Raises ConfigError."""
-    taken = checked(ClientSettings, settings, config)
+    taken = validate_settings(ClientSettings, settings, config)
     if bootstrap is not None:
         if "bootstrap_servers" in taken:
             raise ConfigError(
                 "the brokers are given twice, as the first argument and as bootstrap_servers: leave one out"
             )
         taken["bootstrap_servers"] = bootstrap
-    addresses, options = cluster_settings(with_profile(taken))
+    addresses, options = cluster_settings(merge_with_profile(taken))
     return Cluster(addresses, **options)

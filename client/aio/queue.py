@@ -16,21 +16,21 @@ from .. import clock, crashes, telemetry
 from ..arguments import checks_arguments
 from ..consumer.closing import Closing
 from ..errors import ClosedError, LockLostError
-from ..forks import closed_here
+from ..forks import warn_close_after_fork
 from ..net.cluster import Cluster
 from ..producer.producer import Producer
 from ..queues.django_connections import AsyncConnections
 from ..queues.ending import Ending
-from ..queues.handlers import attempt, check_done, check_handler
+from ..queues.handlers import check_handler, check_handler_result, guard_job_attempt
 from ..queues.jobs import Home, Job, Run
 from ..queues.locks import Lock
 from ..queues.member import log
-from ..queues.reasons import reason_of
+from ..queues.reasons import acknowledgement_reason
 from ..queues.worker import Worker
 from ..registry.readers import Readers, SchemaNeededError
 from ..topics import DecodeError, Topic, dead_letter_headers
 from .clients import OpenClients
-from .subscriber import typed
+from .subscriber import to_topic_objects
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -56,14 +56,14 @@ class Queue(Generic[K, V]):
         left: OpenClients | None = None,
         run: Run | None = None,
     ) -> None:
-        """Use ``Client.queue``. ``settings`` are already ``checked``. Raises ConfigError."""
+        """Use ``Client.queue``. ``settings`` are already ``validate_settings``. Raises ConfigError."""
         self._cluster, self._group, self._open_clients = cluster, group, left
-        self._topics: dict[str, Topic[K, V]] = {topic.name: topic for topic in typed(topics)}
+        self._topics: dict[str, Topic[K, V]] = {topic.name: topic for topic in to_topic_objects(topics)}
         self._worker = Worker(cluster, group, list(self._topics), settings)
         self._source = Ending(cluster, self._worker, group, list(self._topics)) if self._worker.to_end else self._worker
         self._home = Home(cluster, self._worker, run, group)
         self._readers = Readers(cluster)
-        self._reads = {name: self._readers.of(topic) for name, topic in self._topics.items()}
+        self._reads = {name: self._readers.decoder_for_topic(topic) for name, topic in self._topics.items()}
         # The jobs whose schemas are being fetched keep their locks: Apache Kafka counts each release as an attempt.
         self._waiting: deque[Lock] = deque()
         self._dead_letters: Producer | None = None
@@ -81,13 +81,13 @@ class Queue(Generic[K, V]):
 
     def _start(self) -> None:
         self._cluster.check_here()
-        self._closing.check()
+        self._closing.raise_if_closing()
         self._worker.start()
         if self._open_clients is not None:
             self._open_clients.add(self)
 
     async def __aiter__(self) -> AsyncIterator[Job[K, V]]:
-        crashes.reading(self._group, asyncio.current_task())
+        crashes.register_reader(self._group, asyncio.current_task())
         job = await self.poll(None)
         while job is not None:
             yield job
@@ -100,14 +100,14 @@ class Queue(Generic[K, V]):
         logged, the job is released, and the loop goes on. Raises ConfigError, KafkaError, RegistryError, ClosedError.
         """
         check_handler(handler, may_await=True)
-        crashes.reading(self._group, asyncio.current_task())
+        crashes.register_reader(self._group, asyncio.current_task())
         self._start()
         connections = AsyncConnections()
 
         async def handle(job: Job[K, V]) -> None:
-            with attempt(self._group, job, connections.close_broken):
+            with guard_job_attempt(self._group, job, connections.close_broken):
                 result = handler(job)
-                check_done(await result if inspect.isawaitable(result) else result)
+                check_handler_result(await result if inspect.isawaitable(result) else result)
 
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -140,16 +140,16 @@ class Queue(Generic[K, V]):
     async def _poll(self, timeout: float | None, *, logs: bool) -> Job[K, V] | None:
         self._start()
         until = None if timeout is None else clock.now() + timeout
-        while (lock := await self._take(until)) is not None:
+        while (lock := await self._next_job_lock(until)) is not None:
             try:
-                job = await self._job(lock)
+                job = await self._decode_or_dispose_job(lock)
             except SchemaNeededError as needed:
                 self._waiting.appendleft(lock)
-                if await self._fetch(needed, until):
+                if await self._fetch_schema(needed, until):
                     continue
                 return None
             except BaseException as error:
-                self._worker.end(lock, ACK_RELEASE, reason_of(error))
+                self._worker.end_job(lock, ACK_RELEASE, acknowledgement_reason(error))
                 # A class's own validator may raise anything for a bad record.
                 if not logs or not isinstance(error, Exception):
                     raise
@@ -165,47 +165,47 @@ class Queue(Generic[K, V]):
         """Internal: for any thread, the next job if it needs no work of the loop."""
         if not self._has_bursts or self._waiting or self.stopped or self._cluster.elsewhere:
             return None
-        if (lock := self._worker.machine.take_in_burst(clock.now())) is None:
+        if (lock := self._worker.machine.take_job_in_burst(clock.now())) is None:
             return None
         try:
             # The counter has a mutex, which this thread must not hold when a signal handler waits for the loop.
-            self._worker.report(partial(telemetry.CONSUMED.add, 1, self._group, lock.source.topic))
-            self._readers.forget_unknown()
-            return self._decode(lock)
+            self._worker.queue_call_threadsafe(partial(telemetry.CONSUMED.add, 1, self._group, lock.source.topic))
+            self._readers.clear_unknown_schemas()
+            return self._decode_job(lock)
         except BaseException as error:
             self._waiting.append(lock)  # ``_poll`` decodes it again, and handles the error
             if not isinstance(error, Exception):
                 raise
             return None
 
-    def _decode(self, lock: Lock) -> Job[K, V]:
+    def _decode_job(self, lock: Lock) -> Job[K, V]:
         assert lock.record is not None
         return Job(self._home, lock, self._reads[lock.source.topic](lock.source.tp, lock.record))
 
-    async def _fetch(self, needed: SchemaNeededError, until: float | None) -> bool:
+    async def _fetch_schema(self, needed: SchemaNeededError, until: float | None) -> bool:
         """Whether the schema has come before ``until``, and before ``stop``."""
         try:
-            return await self._readers.fetch(needed, None if until is None else until - clock.now())
+            return await self._readers.fetch_schema(needed, None if until is None else until - clock.now())
         except ClosedError:
             if not self.stopped:
                 raise
             return False
 
-    async def _take(self, until: float | None) -> Lock | None:
+    async def _next_job_lock(self, until: float | None) -> Lock | None:
         while self._waiting and not self.stopped:
             if (held := self._waiting.popleft()).error is None:
                 return held
-            self._worker.end(held, ACK_RELEASE)  # the lock is lost, so another worker may have the job
-        lock = await self._take_new(until)
-        self._readers.forget_unknown()
+            self._worker.end_job(held, ACK_RELEASE)  # the lock is lost, so another worker may have the job
+        lock = await self._acquire_new_job_lock(until)
+        self._readers.clear_unknown_schemas()
         return lock
 
-    async def _take_new(self, until: float | None) -> Lock | None:
+    async def _acquire_new_job_lock(self, until: float | None) -> Lock | None:
         machine, timer = self._worker.machine, None
-        if not self._warned and machine.running >= machine.max_jobs:
+        if not self._warned and machine.running_count >= machine.max_jobs:
             timer = clock.call_later(FULL_S, self._warn_if_full)
         try:
-            if (lock := await self._source.take(until)) is not None:
+            if (lock := await self._source.take_job(until)) is not None:
                 telemetry.CONSUMED.add(1, self._group, lock.source.topic)
             return lock
         except LogeionError as error:
@@ -216,7 +216,7 @@ class Queue(Generic[K, V]):
                 timer.cancel()
 
     def _warn_if_full(self) -> None:
-        if (lock := self._worker.machine.unattended()) is not None and not self._warned:
+        if (lock := self._worker.machine.find_forgotten_job()) is not None and not self._warned:
             self._warned = True
             log.warning(
                 "queue %r: the loop waits, because the worker has max_jobs=%d jobs that have not ended, such as %s. "
@@ -224,12 +224,12 @@ class Queue(Generic[K, V]):
                 *(self._group, self._worker.machine.max_jobs, lock),
             )
 
-    async def _job(self, lock: Lock) -> Job[K, V] | None:
+    async def _decode_or_dispose_job(self, lock: Lock) -> Job[K, V] | None:
         """The decoded job; None if the topic's ``on_decode_error`` has ended it."""
         topic, raw = self._topics[lock.source.topic], lock.record
         assert raw is not None
         try:
-            return self._decode(lock)
+            return self._decode_job(lock)
         except DecodeError as error:
             telemetry.FAILED.add(1, self._group, topic.name, telemetry.error_type(error))
             if topic.policy == "raise":
@@ -241,9 +241,9 @@ class Queue(Generic[K, V]):
                 await self._dead_letters.send(
                     topic.dead_letters, raw.value, raw.key, headers=dead_letter_headers(error)
                 )
-                self._worker.end(lock, ACK_ACCEPT)
+                self._worker.end_job(lock, ACK_ACCEPT)
             else:
-                self._worker.end(lock, ACK_REJECT, reason_of(error))
+                self._worker.end_job(lock, ACK_REJECT, acknowledgement_reason(error))
         return None
 
     @property
@@ -259,14 +259,14 @@ class Queue(Generic[K, V]):
     async def close(self) -> None:
         """Sends the outcomes of ended jobs, releases all other jobs, and leaves the group. Takes seconds at most."""
         if self._cluster.elsewhere:
-            closed_here()
+            warn_close_after_fork()
             return
         self.stop()
         await self._closing.close(self._close)
 
     async def _close(self) -> None:
         while self._waiting:
-            self._worker.give_back(self._waiting.pop())
+            self._worker.release_undelivered_job(self._waiting.pop())
         await self._worker.close()
         if self._dead_letters is not None:
             await self._dead_letters.close(flush=False)

@@ -11,7 +11,7 @@ from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartiti
 
 from .. import clock, crashes, telemetry
 from ..answers import Piece
-from ..arguments import checked_argument, checks_arguments
+from ..arguments import checks_arguments, coerce_argument
 from ..consumer import starts
 from ..consumer.closing import Closing
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
@@ -19,21 +19,21 @@ from ..consumer.controls import Controls
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.groupless import Groupless
 from ..consumer.handout import Ends, Gathered, Handout
-from ..consumer.joining import member_of
+from ..consumer.joining import create_member
 from ..consumer.life import Event, Life, State
 from ..consumer.member import Callback, Member
 from ..consumer.spans import HandedSpans, TracedLoop
-from ..consumer.tasks import begin, cancel
+from ..consumer.tasks import cancel_and_wait, start_task
 from ..errors import ArgumentError, ClosedError
-from ..forks import closed_here
+from ..forks import warn_close_after_fork
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
-from ..net.retries import advise
+from ..net.retries import retry_advice
 from ..positions import Position, TopicPartition
 from ..producer.producer import Producer
 from ..producer.transaction_offsets import TransactionSource
 from ..registry.readers import Readers
-from ..settings import ConsumerSettings, FetchSettings, checked
+from ..settings import ConsumerSettings, FetchSettings, validate_settings
 from ..topics import DecodeError, Record, Topic, TopicName, dead_letter_headers, raw_topic
 
 K = TypeVar("K")
@@ -93,7 +93,7 @@ class Subscriber(Generic[K, V]):
         **settings: Unpack[ConsumerSettings],
     ) -> None:
         """Raises ConfigError."""
-        taken = checked(ConsumerSettings, settings, config)
+        taken = validate_settings(ConsumerSettings, settings, config)
         self._cluster = cluster
         self._topics = {topic.name: topic for topic in topics}
         self._readers = Readers(cluster)
@@ -117,19 +117,19 @@ class Subscriber(Generic[K, V]):
         callbacks = on_assigned, on_revoked, on_lost
         check_callbacks(callbacks)
         if self._group is not None:
-            self.member = member_of(cluster, self._consumer, self._group, list(self._topics), taken, callbacks)
+            self.member = create_member(cluster, self._consumer, self._group, list(self._topics), taken, callbacks)
             self._life, self._assigner = self.member.life, self.member
         else:
             self._life = Life(float("inf"), clock.now())
             self._assigner = Groupless(cluster, self._consumer, self._life, self._topics, self._reset)
         self._handout = Handout(self._consumer, self._life, self._readers, topics, self._group)
-        telemetry.LAG.watch(self._lag)
+        telemetry.LAG.add_source(self._lag_samples)
 
     async def __aenter__(self) -> Subscriber[K, V]:
-        async with self.closing.while_open():
+        async with self.closing.interrupt_on_close():
             await self._start()
             if not self._placed:
-                await self._step(self._place)
+                await self._run_shielded(self._place)
         return self
 
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
@@ -139,7 +139,7 @@ class Subscriber(Generic[K, V]):
         """Internal: raises ClosedError if the consumer was closed before its first use; a loop would end without an
         error."""
         if not self._started:
-            self.closing.check()
+            self.closing.raise_if_closing()
 
     async def _start(self) -> None:
         self._started = True
@@ -157,10 +157,10 @@ class Subscriber(Generic[K, V]):
             await self._assigner.start()
         self._placed = True
 
-    async def _step(self, work: Callable[..., Coroutine[Any, Any, T]], *arguments: object) -> T:
+    async def _run_shielded(self, work: Callable[..., Coroutine[Any, Any, T]], *arguments: object) -> T:
         """Runs ``work``, which goes on if the caller times out. The next call then waits for the same run."""
         name = work.__name__
-        task = self._steps[name] = self._steps.get(name) or begin(work(*arguments))
+        task = self._steps[name] = self._steps.get(name) or start_task(work(*arguments))
         if not task.done():
             await asyncio.wait([task])
         self._steps.pop(name, None)
@@ -174,12 +174,12 @@ class Subscriber(Generic[K, V]):
         self._assigner.subscribe(topic.name for topic in topics)
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
-        records = self._records()
+        records = self._iter_records()
         return records if telemetry.tracer is None else TracedLoop(records, self._spans, self._spans.begin)
 
-    async def _records(self) -> AsyncGenerator[Record[K, V], None]:
+    async def _iter_records(self) -> AsyncGenerator[Record[K, V], None]:
         self.usable()
-        crashes.reading(self._group, asyncio.current_task())
+        crashes.register_reader(self._group, asyncio.current_task())
         with self.closing:
             while True:
                 for record in self.fetched():
@@ -194,12 +194,12 @@ class Subscriber(Generic[K, V]):
 
         A batch holds the records that arrive within ``max_wait`` seconds of its first one.
         """
-        batches = self._batches(max_records, max_wait)
+        batches = self._iter_batches(max_records, max_wait)
         return batches if telemetry.tracer is None else TracedLoop(batches, self._spans, self._spans.begin_batch)
 
-    async def _batches(self, max_records: int | None, max_wait: float) -> AsyncGenerator[Batch[K, V], None]:
+    async def _iter_batches(self, max_records: int | None, max_wait: float) -> AsyncGenerator[Batch[K, V], None]:
         self.usable()
-        crashes.reading(self._group, asyncio.current_task())
+        crashes.register_reader(self._group, asyncio.current_task())
         with self.closing:
             while batch := await self.next_batch(max_records, max_wait):
                 yield batch
@@ -221,12 +221,12 @@ class Subscriber(Generic[K, V]):
         if most < 1:
             raise ConfigError(f"max_records={most}: a batch has at least 1 record")
         handout, gathered = self._handout, Gathered()
-        handout.finish()
+        handout.mark_records_finished()
         until: float | None = None
         had = 0
         try:
             while gathered.count < most:
-                if handout.gather(gathered, most):
+                if handout.fill_batch(gathered, most):
                     continue
                 now = clock.now()
                 if gathered.count:
@@ -247,18 +247,18 @@ class Subscriber(Generic[K, V]):
         except BaseException:
             handout.put_back(gathered)
             raise
-        handout.renew_ends()
-        return Batch(handout.hand_out(gathered), self, handout.ends.copy())
+        handout.refresh_finished_offsets()
+        return Batch(handout.deliver_batch(gathered), self, handout.ends.copy())
 
     # The steps of iterating. They run on the thread of the program's own loop.
 
     def full_batch(self, max_records: int | None) -> Batch[K, V] | None:
         """Internal: ``next_batch`` if that needs no wait, and no rebalance is under way. Else None."""
         handout, most = self._handout, self.max_records if max_records is None else max_records
-        if self._life.state is not State.READING or not handout.has_public(most):
+        if self._life.state is not State.READING or not handout.has_decoded_records(most):
             return None
-        handout.finish()
-        handout.renew_ends()
+        handout.mark_records_finished()
+        handout.refresh_finished_offsets()
         return Batch(self.ready_batch(most), self, handout.ends.copy())
 
     def ready_batch(self, max_records: int) -> list[Record[K, V]]:
@@ -268,13 +268,13 @@ class Subscriber(Generic[K, V]):
         Raises what ``take`` raises.
         """
         handout, gathered = self._handout, Gathered()
-        handout.finish()
+        handout.mark_records_finished()
         try:
-            handout.gather(gathered, max_records)
+            handout.fill_batch(gathered, max_records)
         except BaseException:
             handout.put_back(gathered)
             raise
-        return handout.hand_out(gathered)
+        return handout.deliver_batch(gathered)
 
     def fetched(self) -> Iterator[Record[K, V]]:
         """Internal: yields the records that are already fetched; then call ``fill``.
@@ -282,7 +282,7 @@ class Subscriber(Generic[K, V]):
         A record counts as finished when the next one is asked for. Raises DecodeError, and again at every call until
         the program seeks past the record.
         """
-        return self._handout.fetched()
+        return self._handout.iter_records()
 
     here = fetched  # the name in earlier releases
 
@@ -292,11 +292,11 @@ class Subscriber(Generic[K, V]):
         Records handed out before count as finished. Raises DecodeError, and again at every call until the program seeks
         past the record.
         """
-        return self._handout.take()
+        return self._handout.next_record()
 
     def finish(self) -> None:
         """Internal: marks all records handed out so far as finished."""
-        self._handout.finish()
+        self._handout.mark_records_finished()
 
     async def fill(self, timeout_s: float | None = None, *, idle: bool = True) -> None:
         """Internal: waits until there is a record to take, the consumer is ``at_end``, or ``timeout_s`` is over.
@@ -304,32 +304,36 @@ class Subscriber(Generic[K, V]):
         Raises fetch errors, RegistryError and ClosedError.
         """
         until = None if timeout_s is None else clock.now() + timeout_s
-        async with self.closing.while_open():
+        async with self.closing.interrupt_on_close():
             try:
                 self._cluster.check_here()
                 if not self._started:
                     await self._start()
                     if self.member is None and self._reset != "earliest":
-                        await clock.first_done([self._steps.setdefault("_place", begin(self._place()))], PLACING_S)
+                        await clock.wait_first_done(
+                            [self._steps.setdefault("_place", start_task(self._place()))], PLACING_S
+                        )
                 with contextlib.suppress(TimeoutError):
                     async with clock.timeout_at(until):
-                        await self._fill(idle)
+                        await self._fill_buffer(idle)
             except LogeionError as error:
                 if not isinstance(error, ClosedError):
                     telemetry.READ_ERRORS.add(1, self._group or "", telemetry.error_type(error))
                 raise
 
-    async def _fill(self, idle: bool) -> None:
+    async def _fill_buffer(self, idle: bool) -> None:
         self._at_end = False
         if not self._placed:
             try:
-                await self._step(self._place)
+                await self._run_shielded(self._place)
             except LogeionError as error:
-                if isinstance(error, UnknownTopicOrPartitionError) or not advise(error).retry:
+                if isinstance(error, UnknownTopicOrPartitionError) or not retry_advice(error).retry:
                     raise
                 return  # an outage: the next read tries again
         if self._handout.dead is not None:
-            self._handout.skip_dead(*await self._step(self._bury, *self._handout.dead))
+            self._handout.skip_dead_lettered_record(
+                *await self._run_shielded(self._send_to_dead_letter_topic, *self._handout.dead)
+            )
         elif not idle:
             await self._fetch(idle=False)
         else:
@@ -338,25 +342,28 @@ class Subscriber(Generic[K, V]):
                 await self._fetch(idle=True)
                 self._at_end = self._has_read_all
                 return
-            with self.member.program_waits():
-                await self.member.readable()
+            with self.member.while_polling():
+                await self.member.wait_until_readable()
                 await self._fetch(idle=True)
                 if self._has_read_all:
-                    final = await self._step(self._final_assignment)
+                    final = await self._run_shielded(self._stable_assignment)
                     self._at_end = self._has_read_all and final == self.assignment
 
     @property
     def _has_read_all(self) -> bool:
         return self._consumer.finished and self._handout.is_empty
 
-    async def _final_assignment(self) -> list[TopicPartition] | None:
+    async def _stable_assignment(self) -> list[TopicPartition] | None:
         """The member's partitions, once the group moves none. A member that ended sooner could leave some unread."""
         assert self.member is not None
         try:
-            if self._life.state is State.READING and (found := await self.member.final_assignment()) == self.assignment:
+            if (
+                self._life.state is State.READING
+                and (found := await self.member.fetch_stable_assignment()) == self.assignment
+            ):
                 return found if self._life.state is State.READING else None
         except LogeionError as error:
-            if not advise(error).retry:
+            if not retry_advice(error).retry:
                 raise
         await clock.sleep(SETTLING_S)
         return None
@@ -369,32 +376,32 @@ class Subscriber(Generic[K, V]):
     async def _fetch(self, *, idle: bool) -> None:
         if (lacking := self._handout.lacking) is not None:
             self._handout.lacking = None
-            await self._readers.fetch(lacking)
+            await self._readers.fetch_schema(lacking)
             return
-        self._handout.report_damage()
+        self._handout.fail_undecodable_partition()
         if self.ready and self._life.rules.hands_out:
             return  # left over from before a rebalance
-        self._queue(await self._consumer.getchunks(idle=idle, public=self._handout.public))
+        self._buffer_records(await self._consumer.getchunks(idle=idle, public=self._handout.public))
 
     def can_top_up(self, count: int) -> bool:
         """Internal: whether fewer than ``count`` records are ready only because a piece was full."""
         reads_on = self._consumer.is_in_round and self._life.state is State.READING
-        return reads_on and sum(some for at, some in self._handout.counts().items() if not at.gone) < count
+        return reads_on and sum(some for at, some in self._handout.buffered_counts().items() if not at.gone) < count
 
     async def top_up(self, count: int) -> None:
         """Internal: makes ``count`` records ready, if they are fetched. Waits for no broker."""
         while self.can_top_up(count):
-            self._queue(self._consumer.decode(Piece(), self._handout.public))
+            self._buffer_records(self._consumer.decode(Piece(), self._handout.public))
             await asyncio.sleep(0)
 
-    def _queue(self, chunks: list[tuple[Position, Any]]) -> None:
+    def _buffer_records(self, chunks: list[tuple[Position, Any]]) -> None:
         for position, records in chunks:
-            self._readers.forget_unknown()
+            self._readers.clear_unknown_schemas()
             self._handout.add(position, records)
             telemetry.CONSUMED.add(len(records), self._group or "", position.tp.topic)
 
-    def _lag(self) -> telemetry.Samples:
-        waiting = self._handout.counts()
+    def _lag_samples(self) -> telemetry.Samples:
+        waiting = self._handout.buffered_counts()
         lags: dict[telemetry.Labels, float] = {}
         for at in self._consumer.positions:
             if at.high_watermark >= 0 and not at.gone:
@@ -402,7 +409,7 @@ class Subscriber(Generic[K, V]):
                 lags[labels] = max(at.high_watermark - at.next_record, 0) + waiting.get(at, 0)
         return lags
 
-    async def _bury(self, position: Position, error: DecodeError) -> tuple[Position, DecodeError]:
+    async def _send_to_dead_letter_topic(self, position: Position, error: DecodeError) -> tuple[Position, DecodeError]:
         topic = self._topics[error.where.topic]
         if self._dead_letters is None:
             self._dead_letters = await Producer(self._cluster, linger_ms=0).__aenter__()
@@ -420,15 +427,15 @@ class Subscriber(Generic[K, V]):
         ``epochs`` are the leader epochs of the records before those offsets, where known.
         """
         self._started = self._placed = self._handout.tracks = True
-        self._life.on(Event.START, clock.now())
-        self._life.on(Event.SETTLE, clock.now())
+        self._life.on_event(Event.START, clock.now())
+        self._life.on_event(Event.SETTLE, clock.now())
         for tp in self._consumer.assignment:
             if tp not in positions:
                 self._consumer.drop(tp)
         for tp, offset in positions.items():
             position = self._consumer.place(tp, offset, epoch=-1 if epochs is None else epochs.get(tp, -1))
             position.paused = self._life.controls.is_paused(tp)
-        self._life.controls.settled(positions)
+        self._life.controls.on_assignment_complete(positions)
 
     # Positions and commits
 
@@ -448,10 +455,10 @@ class Subscriber(Generic[K, V]):
         With ``isolation_level="read_committed"`` a partition ends where its first open transaction begins. Raises
         KafkaError: UnknownTopicOrPartitionError for a topic that does not exist.
         """
-        self.closing.check_end()
+        self.closing.raise_if_closed()
         wanted = list(partitions)
         for name in dict.fromkeys(tp.topic for tp in partitions) or self._topics:
-            info = await self._existing(name)
+            info = await self._wait_for_topic(name)
             if not partitions:
                 wanted += [TopicPartition(name, partition.index) for partition in info.partitions]
         for tp in partitions:
@@ -459,11 +466,11 @@ class Subscriber(Generic[K, V]):
                 raise UnknownTopicOrPartitionError(f"topic {tp.topic!r} has no partition {tp.partition}")
         return await self._consumer.offsets_at(wanted, LATEST)
 
-    async def _existing(self, name: str) -> TopicInfo:
+    async def _wait_for_topic(self, name: str) -> TopicInfo:
         # A broker may hear of a new topic a moment after its creation.
         patience = clock.now() + starts.MISSING_AGE_S
 
-        async def ask() -> TopicInfo | None:
+        async def fetch_topic_once() -> TopicInfo | None:
             try:
                 return await self._cluster.topic(name, fresh=True)
             except UnknownTopicOrPartitionError:
@@ -471,14 +478,16 @@ class Subscriber(Generic[K, V]):
                     raise
                 return None
 
-        return await self._cluster.retrying(ask, what=f"metadata of {name!r}") or self._cluster.metadata.topic(name)
+        return await self._cluster.retrying(
+            fetch_topic_once, what=f"metadata of {name!r}"
+        ) or self._cluster.metadata.topic(name)
 
     def stand(self, *, finished: bool = False) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
         """Internal: the ``position`` of each assigned partition, and the leader epoch of the record before it (-1:
         unknown). With ``finished``, a partition stands before the records that the program is working on."""
         positions = self._consumer.positions
         where = {
-            at.tp: max(at.progress.committable, at.progress.start) if finished else self._position(at.tp)
+            at.tp: max(at.progress.committable_offset, at.progress.start) if finished else self._position(at.tp)
             for at in positions
         }
         return where, {at.tp: at.epoch_before(where[at.tp]) for at in positions}
@@ -525,7 +534,7 @@ class Subscriber(Generic[K, V]):
         In a rebalance callback, and once ``close`` has begun, it commits only the finished records. Raises KafkaError
         if the coordinator refuses the commit, and ClosedError after ``close``.
         """
-        self.closing.check_end()
+        self.closing.raise_if_closed()
         if self.commits_current:
             self.finish()
         if self.member is not None:
@@ -535,7 +544,7 @@ class Subscriber(Generic[K, V]):
         """Internal: ``commit`` without the records that were handed out after a batch, whose ``ends`` these are."""
         if ends is None or self.member is None:
             return await self.commit()
-        self.closing.check_end()
+        self.closing.raise_if_closed()
         limits: Ends = {}
         for position in self._consumer.positions:
             tp, handed = position.tp, position.progress.handed
@@ -543,7 +552,7 @@ class Subscriber(Generic[K, V]):
             if handed > end or self._handout.ends.get(tp, -1) != end:
                 limits[tp] = end
             elif self.commits_current:
-                position.progress.finish(handed)
+                position.progress.mark_finished(handed)
         await self.member.commit(ends=limits)
 
     async def committed(self) -> dict[TopicPartition, int]:
@@ -568,7 +577,7 @@ class Subscriber(Generic[K, V]):
             raise ConfigError(f"offset={offset}: an offset is 0 or more; seek_to_beginning() finds the first one")
         if self._consumer.at(tp) is not None:
             self._seek(tp, offset)
-        elif self._may_get(tp) and not self._life.expelled:
+        elif self._may_be_assigned(tp) and not self._life.expelled:
             self._life.controls.seek(tp, offset)
         else:
             raise KeyError(tp)
@@ -579,7 +588,7 @@ class Subscriber(Generic[K, V]):
         self._at_end = False
         self._consumer.seek(tp, offset)
 
-    def _may_get(self, tp: TopicPartition) -> bool:
+    def _may_be_assigned(self, tp: TopicPartition) -> bool:
         """Whether the consumer waits for partitions, and this one may be among them."""
         return tp.topic in self._topics and not self._consumer.positions
 
@@ -608,16 +617,16 @@ class Subscriber(Generic[K, V]):
         Without arguments it pauses all partitions, also those that are assigned later. Raises KeyError for a partition
         that is not assigned, unless the consumer waits for an assignment.
         """
-        self._pause(partitions, True)
+        self._set_paused(partitions, True)
 
     @checks_arguments
     async def resume(self, *partitions: TopicPartition) -> None:
         """Continues reading these paused partitions (default: all). Raises KeyError as ``pause`` does."""
-        self._pause(partitions, False)
+        self._set_paused(partitions, False)
 
-    def _pause(self, partitions: Sequence[TopicPartition], paused: bool) -> None:
+    def _set_paused(self, partitions: Sequence[TopicPartition], paused: bool) -> None:
         for tp in partitions:
-            if self._consumer.at(tp) is None and not self._may_get(tp):
+            if self._consumer.at(tp) is None and not self._may_be_assigned(tp):
                 raise KeyError(tp)
         assigned = self.assignment
         self._life.controls.pause(partitions, paused, assigned)
@@ -625,7 +634,7 @@ class Subscriber(Generic[K, V]):
             # Fetched records that are not handed out yet are dropped here, and fetched again after ``resume``.
             left = self._handout.next_offset(before := self._consumer.at(tp))
             if paused and left is not None and before is not None and not before.gone:
-                self._handout.read_again(before, left)
+                self._handout.refetch_from(before, left)
             self._consumer.pause(tp, paused)
 
     async def close(self) -> None:
@@ -635,24 +644,24 @@ class Subscriber(Generic[K, V]):
         is done. In a forked child process ``close`` does nothing: the consumer belongs to the parent.
         """
         if self._cluster.elsewhere:
-            closed_here()
+            warn_close_after_fork()
             return
         if self.closing.begun and self.in_callback:
             return  # the first ``close`` waits for this callback
         self._spans.end()
-        self._on(Event.CLOSE)
+        self._dispatch_event(Event.CLOSE)
         self._consumer.stop()
-        await self.closing.close(self._close, lambda: self._on(Event.CANCEL))
+        await self.closing.close(self._close, lambda: self._dispatch_event(Event.CANCEL))
 
-    def _on(self, event: Event) -> None:
+    def _dispatch_event(self, event: Event) -> None:
         if self.member is None:
-            self._life.on(event, clock.now())
+            self._life.on_event(event, clock.now())
         else:
-            self.member.on(event)
+            self.member.on_event(event)
 
     async def _close(self) -> None:
         self._readers.close()
-        await cancel(*self._steps.values())
+        await cancel_and_wait(*self._steps.values())
         try:
             await self._assigner.close()
         except Exception:
@@ -664,7 +673,7 @@ class Subscriber(Generic[K, V]):
         await self._consumer.close()
         if self._dead_letters is not None:
             await self._dead_letters.close()
-        self._on(Event.END)
+        self._dispatch_event(Event.END)
 
 
 def check_callbacks(callbacks: Sequence[object]) -> None:
@@ -674,18 +683,18 @@ def check_callbacks(callbacks: Sequence[object]) -> None:
             raise ArgumentError(f"{name} must be a function that takes the partitions, not {type(callback).__name__}")
 
 
-def typed(topics: Sequence[Any]) -> list[Topic[Any, Any]]:
+def to_topic_objects(topics: Sequence[Any]) -> list[Topic[Any, Any]]:
     """These topics, or lists of topics, as Topic objects; a name stands for a topic of bytes. Raises ArgumentError."""
     lists = (
         given if isinstance(given, Iterable) and not isinstance(given, str | bytes) else [given] for given in topics
     )
-    found = [checked_argument("each of topics", topic, TopicName) for some in lists for topic in some]
+    found = [coerce_argument("each of topics", topic, TopicName) for some in lists for topic in some]
     if not found:
         raise ArgumentError("topics is empty: name at least one topic to read")
     return [raw_topic(topic) if isinstance(topic, str) else topic for topic in found]
 
 
-def source_of(consumer: Subscriber[Any, Any], owner: object = None) -> TransactionSource:
+def transaction_source_for(consumer: Subscriber[Any, Any], owner: object = None) -> TransactionSource:
     """The consumer's part in a new transaction.
 
     Raises TypeError, and ConfigError for a consumer whose offsets a transaction cannot commit.

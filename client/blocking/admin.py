@@ -26,9 +26,9 @@ from ..admin.transaction_info import (
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
 from ..positions import TopicPartition
-from ..settings import ClientSettings, checked
+from ..settings import ClientSettings, validate_settings
 from ..topics import TopicName
-from .background import Background, own_cluster
+from .background import Background, start_own_cluster
 
 
 class Admin:
@@ -48,12 +48,12 @@ class Admin:
         """
         self._own_cluster: Cluster | None = None
         if cluster is None:
-            background, cluster = own_cluster(checked(ClientSettings, settings, config))
+            background, cluster = start_own_cluster(validate_settings(ClientSettings, settings, config))
             self._own_cluster = cluster
         elif background is None or config or settings:
             raise TypeError(SETTINGS_BY_NAME)
         self._core = Core(cluster)
-        self._run, self._end = background.run, background.end
+        self._run, self._end = background.run, background.run_close
 
     @classmethod
     def of(cls, cluster: Cluster, background: Background) -> Admin:

@@ -17,8 +17,14 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from .. import clock
 from ..errors import CallbackWaitError, ClosedError
-from ..forks import closed_here, headless, not_picklable, of_the_parent, watch
-from ..net.cluster import Cluster, lone_cluster
+from ..forks import (
+    not_picklable_error,
+    register_for_fork,
+    skips_exit_handlers,
+    used_after_fork_error,
+    warn_close_after_fork,
+)
+from ..net.cluster import Cluster, build_standalone_cluster
 from . import greenlets
 from .log_relay import LOGGERS, LogRelay
 from .waiting import wait_interruptibly
@@ -32,7 +38,7 @@ EXIT_S = 10.0
 EXIT_LOG_S = 2.0
 
 
-def leaving_s(kind: object) -> float | None:
+def exit_flush_timeout_s(kind: object) -> float | None:
     """How long the end of a ``with`` may wait for unacknowledged records (None: no limit).
 
     The limit applies after KeyboardInterrupt, SystemExit and the like: a program that is told to exit must not hang.
@@ -82,13 +88,13 @@ class _Call(Generic[T]):
         self.when_done: Callable[[], object] = self._ended.release
 
     def begin(self) -> None:
-        self._loop.call_soon_threadsafe(self._begin)
+        self._loop.call_soon_threadsafe(self._create_task)
 
-    def _begin(self) -> None:
+    def _create_task(self) -> None:
         self._task = self._loop.create_task(self._work)
-        self._task.add_done_callback(self._end)
+        self._task.add_done_callback(self._on_task_done)
 
-    def _end(self, task: asyncio.Task[T]) -> None:
+    def _on_task_done(self, task: asyncio.Task[T]) -> None:
         if not task.cancelled():
             task.exception()  # marks it as retrieved: the waiting thread may have been interrupted
         self.when_done()
@@ -114,31 +120,33 @@ class Background:
     """An event loop in a daemon thread. It runs until the process ends."""
 
     def __init__(self) -> None:
-        self.loop: asyncio.AbstractEventLoop = greenlets.new_loop() if greenlets.patched() else asyncio.new_event_loop()
-        clock.keep_going(self.loop)
+        self.loop: asyncio.AbstractEventLoop = (
+            greenlets.new_loop() if greenlets.is_gevent_patched() else asyncio.new_event_loop()
+        )
+        clock.use_unfrozen_clock(self.loop)
         self.pid: int = os.getpid()
         self.thread: threading.Thread = threading.Thread(target=self._run, name="logeion-client", daemon=True)
         self.logs: LogRelay = LogRelay()
         # At the interpreter's exit no thread can be started, so the thread that waits for the loop runs these jobs.
         self._jobs: queue.SimpleQueue[Callable[[], object]] | None = None
         self._last_thread = 0
-        watch(self)
+        register_for_fork(self)
 
     def start(self) -> None:
         """Starts the thread. Work that was given to the loop before waits until then."""
         self.thread.start()
-        if headless():
-            threading.Thread(target=self._end_with, args=(threading.main_thread(),), daemon=True).start()
+        if skips_exit_handlers():
+            threading.Thread(target=self._shut_down_after_thread, args=(threading.main_thread(),), daemon=True).start()
 
     @property
-    def elsewhere(self) -> bool:
+    def is_in_forked_child(self) -> bool:
         """Whether the loop runs in the parent of this forked process: work given to it here would never run."""
         return os.getpid() != self.pid
 
     def check_may_wait(self) -> None:
         """Raises ClosedError in a forked child, and CallbackWaitError on the loop's own thread."""
-        if self.elsewhere:
-            raise of_the_parent()
+        if self.is_in_forked_child:
+            raise used_after_fork_error()
         if threading.current_thread() is self.thread:
             raise CallbackWaitError(
                 "a callback of the client cannot wait for the client",
@@ -151,14 +159,14 @@ class Background:
         _lock = threading.Lock()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        raise not_picklable()
+        raise not_picklable_error()
 
-    def exiting(self) -> None:
-        """Makes ``run`` do the work of ``in_thread`` in the calling thread, while that thread waits."""
+    def on_interpreter_exit(self) -> None:
+        """Makes ``run`` do the work of ``run_in_thread`` in the calling thread, while that thread waits."""
         self._last_thread = threading.get_ident()
         self._jobs = queue.SimpleQueue()
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def run_in_thread(self, work: Callable[[], T]) -> T:
         """Runs ``work`` in another thread, where it may wait for this loop."""
         until = clock.now() + EXIT_S
         while (jobs := self._jobs) is None:
@@ -175,17 +183,17 @@ class Background:
         jobs.put(job)
         return await asyncio.wrap_future(job.done)
 
-    def _end_with(self, last: threading.Thread) -> None:
+    def _shut_down_after_thread(self, last: threading.Thread) -> None:
         """Waits for the end of thread ``last``, then closes all clients and stops the loop.
 
-        For a ``headless`` process: Python calls no exit handlers there, and this loop's thread would keep it alive.
+        For a ``skips_exit_handlers`` process: Python calls no exit handlers there, and this loop's thread would keep it alive.
         """
         last.join()
-        _at_exit()
+        _close_clients_at_exit()
         self.loop.call_soon_threadsafe(self.loop.stop)
 
     def _run(self) -> None:
-        if greenlets.patched():
+        if greenlets.is_gevent_patched():
             greenlets.keep_loop_private()
         while True:
             try:
@@ -223,7 +231,7 @@ class Background:
                         jobs.get(timeout=max(until - clock.now(), 0.0))()
                     except queue.Empty:
                         raise TimeoutError(f"not done within {EXIT_S:g} s of the interpreter's exit") from None
-            self.logs.catch_up()
+            self.logs.wait_until_handled()
             return call.result()
         except asyncio.CancelledError:
             raise ClosedError("the client was closed while this call waited") from None
@@ -231,11 +239,11 @@ class Background:
             if not call.done:
                 call.cancel()
 
-    def end(self, work: Coroutine[Any, Any, object], timeout_s: float | None = None) -> None:
+    def run_close(self, work: Coroutine[Any, Any, object], timeout_s: float | None = None) -> None:
         """Runs ``work``, which closes a client, and waits. Does nothing in a forked child: the parent owns it."""
-        if self.elsewhere:
+        if self.is_in_forked_child:
             work.close()
-            closed_here()
+            warn_close_after_fork()
         else:
             self.run(work, timeout_s)
 
@@ -245,7 +253,7 @@ _current: Background | None = None
 _open: dict[int, Closable] = {}
 
 
-def _off_the_loop(record: logging.LogRecord) -> bool:
+def _relay_loop_thread_logs(record: logging.LogRecord) -> bool:
     """A logger's filter, which hands the records of the client's own thread to the ``LogRelay``."""
     current = _current
     if current is None or threading.current_thread() is not current.thread:
@@ -255,18 +263,18 @@ def _off_the_loop(record: logging.LogRecord) -> bool:
 
 
 for _name in LOGGERS:
-    logging.getLogger(_name).filters.insert(0, _off_the_loop)
+    logging.getLogger(_name).filters.insert(0, _relay_loop_thread_logs)
 
 
-def background() -> Background:
+def get_background_loop() -> Background:
     """This process's background loop, started at the first call."""
     global _current
     with _lock:
-        if _current is not None and not _current.elsewhere:
+        if _current is not None and not _current.is_in_forked_child:
             return _current
         _open.clear()
         new = _current = Background()
-        _end_with_worker()
+        _register_worker_exit_hook()
     # Not under the lock: gevent runs other greenlets meanwhile, and the lock may be older than its patches.
     try:
         new.start()
@@ -276,14 +284,14 @@ def background() -> Background:
     return new
 
 
-def own_cluster(settings: dict[str, Any]) -> tuple[Background, Cluster]:
+def start_own_cluster(settings: dict[str, Any]) -> tuple[Background, Cluster]:
     """The background loop and a started cluster, for a producer, consumer or admin client with its own connection.
 
-    Removes the cluster's own settings from ``settings``, which are already ``checked``. Raises ConfigError,
+    Removes the cluster's own settings from ``settings``, which are already ``validate_settings``. Raises ConfigError,
     ConnectError.
     """
-    loop = background()
-    cluster = lone_cluster(settings)
+    loop = get_background_loop()
+    cluster = build_standalone_cluster(settings)
     try:
         loop.run(cluster.start())
     except BaseException:
@@ -292,35 +300,35 @@ def own_cluster(settings: dict[str, Any]) -> tuple[Background, Cluster]:
     return loop, cluster
 
 
-def opened(client: Closable) -> None:
-    """Keeps a producer or consumer alive until ``closed``, so that the interpreter's exit can close it."""
+def register_open_client(client: Closable) -> None:
+    """Keeps a producer or consumer alive until ``unregister_client``, so that the interpreter's exit can close it."""
     _open[id(client)] = client
 
 
-def closed(client: Closable) -> None:
+def unregister_client(client: Closable) -> None:
     """Removes a closed producer or consumer from those that the interpreter's exit closes."""
     _open.pop(id(client), None)
 
 
-def _end_with_worker() -> None:
+def _register_worker_exit_hook() -> None:
     """Registers the exit handler with ``multiprocessing``, if this process is one of its workers.
 
     A forked worker does not call Python's own exit handlers.
     """
     process, util = sys.modules.get("multiprocessing.process"), sys.modules.get("multiprocessing.util")
     if process is not None and util is not None and process.parent_process() is not None:
-        util.Finalize(None, _at_exit, exitpriority=0)
+        util.Finalize(None, _close_clients_at_exit, exitpriority=0)
 
 
 @atexit.register
-def _at_exit() -> None:
-    if _current is None or _current.elsewhere:
+def _close_clients_at_exit() -> None:
+    if _current is None or _current.is_in_forked_child:
         return
-    _current.exiting()
-    _current.logs.catch_up()  # a handler's producer is still open
+    _current.on_interpreter_exit()
+    _current.logs.wait_until_handled()  # a handler's producer is still open
     limit_s = EXIT_S
 
-    def end(client: Closable) -> None:
+    def close_client(client: Closable) -> None:
         nonlocal limit_s
         try:
             client.close_at_exit(limit_s)
@@ -329,6 +337,6 @@ def _at_exit() -> None:
 
     # In reverse order, and each even if another one raises: the others may still have records to send.
     with contextlib.ExitStack() as ends:
-        ends.callback(_current.logs.catch_up, EXIT_LOG_S)
+        ends.callback(_current.logs.wait_until_handled, EXIT_LOG_S)
         for client in list(_open.values()):
-            ends.callback(end, client)
+            ends.callback(close_client, client)

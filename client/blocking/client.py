@@ -9,14 +9,14 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
 
 from .. import crashes
-from ..aio.connecting import cluster_of
+from ..aio.connecting import build_cluster
 from ..arguments import checks_arguments
 from ..consumer.member import Callback
 from ..net.cluster import Cluster
-from ..settings import ClientSettings, ConsumerSettings, ProducerSettings, QueueSettings, checked
+from ..settings import ClientSettings, ConsumerSettings, ProducerSettings, QueueSettings, validate_settings
 from ..topics import Topic
 from .admin import Admin as Admin
-from .background import background
+from .background import get_background_loop
 from .consumer import Consumer as Consumer
 from .producer import Producer as Producer
 from .queue import Queue as Queue
@@ -58,9 +58,9 @@ class Client:
         **settings: Unpack[ClientSettings],
     ) -> None:
         """Connects to ``bootstrap``; see ``connect``. Raises ConfigError, ConnectError."""
-        self._background = background()
-        self._cluster = cluster_of(bootstrap, config, settings)
-        # Weak: ``background.opened`` keeps started consumers and producers alive, and the others need no closing.
+        self._background = get_background_loop()
+        self._cluster = build_cluster(bootstrap, config, settings)
+        # Weak: ``background.register_open_client`` keeps started consumers and producers alive, and the others need no closing.
         self._made: weakref.WeakSet[Producer | Consumer[Any, Any] | Queue[Any, Any]] = weakref.WeakSet()
         self._closed = False
         try:
@@ -80,7 +80,7 @@ class Client:
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
-        crashes.raised(error)
+        crashes.on_exception_raised(error)
         self._close(kind)
 
     def producer(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ProducerSettings]) -> Producer:
@@ -88,7 +88,7 @@ class Client:
 
         Raises ConfigError.
         """
-        producer = Producer.of(self._cluster, self._background, checked(ProducerSettings, settings, config))
+        producer = Producer.of(self._cluster, self._background, validate_settings(ProducerSettings, settings, config))
         self._made.add(producer)
         return producer
 
@@ -138,7 +138,7 @@ class Client:
             self._background,
             topics,
             (on_assigned, on_revoked, on_lost),
-            checked(ConsumerSettings, settings, config),
+            validate_settings(ConsumerSettings, settings, config),
         )
         self._made.add(consumer.stand_in)
         return consumer
@@ -177,7 +177,7 @@ class Client:
         A new queue begins at the oldest record because the client sets the group's ``share.auto.offset.reset``. It does
         not if the group exists, or has its own value.
         """
-        taken = checked(QueueSettings, settings, config)
+        taken = validate_settings(QueueSettings, settings, config)
         queue: Queue[Any, Any] = Queue(self._cluster, self._background, topics, group, taken)
         self._made.add(queue)
         return queue
@@ -212,9 +212,9 @@ class Client:
         leaves out. The default is the Topic's own policy, and its dead letters are kept.
         """
         from ..frames.scan import TopicScan
-        from ..frames.times import warn_of_units
+        from ..frames.times import warn_if_not_milliseconds
 
-        warn_of_units(since=since, until=until)
+        warn_if_not_milliseconds(since=since, until=until)
         return TopicScan(
             self._cluster, self._background.run, topic, since=since, until=until, on_decode_error=on_decode_error,
             subjects=subjects, text=text, wait=wait, allow_gaps=allow_gaps,
@@ -230,7 +230,7 @@ class Client:
         self._closed = True
         # Every producer and consumer is closed even if closing another one raises (in a rebalance callback, say).
         with contextlib.ExitStack() as ends:
-            ends.callback(lambda: self._background.end(self._cluster.close()))
+            ends.callback(lambda: self._background.run_close(self._cluster.close()))
             for client in list(self._made):
                 if isinstance(client, Producer):
                     ends.callback(client.leave, kind)

@@ -11,18 +11,18 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 from logeion.wire.errors import LogeionError
 
 from .. import clock, crashes, instance, telemetry
-from ..aio.subscriber import Subscriber, check_callbacks, typed
-from ..arguments import checked_argument, checks_arguments
+from ..aio.subscriber import Subscriber, check_callbacks, to_topic_objects
+from ..arguments import checks_arguments, coerce_argument
 from ..consumer.forgotten import Finalizer
 from ..consumer.handout import Ends
 from ..consumer.member import Callback
 from ..consumer.spans import HandedSpans
-from ..consumer.tasks import begin, result_of
+from ..consumer.tasks import await_shielded, start_task
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
-from ..settings import StandaloneConsumerSettings, checked
+from ..settings import StandaloneConsumerSettings, validate_settings
 from ..topics import Record, Topic
-from .background import Background, closed, log, opened, own_cluster
+from .background import Background, log, register_open_client, start_own_cluster, unregister_client
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -129,11 +129,11 @@ class Consumer(Generic[K, V]):
 
         Raises ConfigError, ConnectError.
         """
-        taken = checked(StandaloneConsumerSettings, settings, config)
-        loop, cluster = own_cluster(taken)
+        taken = validate_settings(StandaloneConsumerSettings, settings, config)
+        loop, cluster = start_own_cluster(taken)
         taken.pop("request_timeout_ms", None)
         try:
-            self._begin(cluster, loop, topics, (on_assigned, on_revoked, on_lost), taken)
+            self._initialize(cluster, loop, topics, (on_assigned, on_revoked, on_lost), taken)
         except BaseException:
             loop.run(cluster.close())
             raise
@@ -148,13 +148,13 @@ class Consumer(Generic[K, V]):
         told: tuple[Callback | None, Callback | None, Callback | None],
         settings: dict[str, Any],
     ) -> Consumer[Any, Any]:
-        """Internal: a consumer on a shared connection, from settings that are already ``checked``. Raises
+        """Internal: a consumer on a shared connection, from settings that are already ``validate_settings``. Raises
         ConfigError."""
         self = cls.__new__(cls)
-        self._begin(cluster, background, topics, told, settings)
+        self._initialize(cluster, background, topics, told, settings)
         return self
 
-    def _begin(
+    def _initialize(
         self,
         cluster: Cluster,
         background: Background,
@@ -163,14 +163,14 @@ class Consumer(Generic[K, V]):
         settings: dict[str, Any],
     ) -> None:
         check_callbacks(callbacks)
-        assigned, revoked, lost = (on_thread(callback, background) for callback in callbacks)
+        assigned, revoked, lost = (wrap_rebalance_callback(callback, background) for callback in callbacks)
 
-        async def make() -> Subscriber[Any, Any]:
+        async def create_subscriber() -> Subscriber[Any, Any]:
             return Subscriber(
-                cluster, typed(topics), on_assigned=assigned, on_revoked=revoked, on_lost=lost, **settings
+                cluster, to_topic_objects(topics), on_assigned=assigned, on_revoked=revoked, on_lost=lost, **settings
             )
 
-        self._core: Subscriber[K, V] = background.run(make())
+        self._core: Subscriber[K, V] = background.run(create_subscriber())
         self._background = background
         self._own_cluster = None
         self._watched_group = settings.get("group_id") if instance.name() else None
@@ -183,8 +183,8 @@ class Consumer(Generic[K, V]):
         self._closed = False  # set once closing is complete
         self._finalizer: Finalizer[Consumer[K, V]] | None = None
         if self._core.member is not None:
-            self._finalizer = Finalizer(self, Consumer._end_forgotten, background.loop)
-            self._finalizer.watch(self._core.member)
+            self._finalizer = Finalizer(self, Consumer._close_after_gc, background.loop)
+            self._finalizer.watch_member(self._core.member)
 
     @property
     def stand_in(self) -> Consumer[K, V]:
@@ -192,33 +192,35 @@ class Consumer(Generic[K, V]):
         return self if self._finalizer is None else self._finalizer.stand_in
 
     def __enter__(self) -> Consumer[K, V]:
-        self._open()
+        self._mark_started()
         self._background.run(self._core.__aenter__())
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
-        crashes.raised(error)
+        crashes.on_exception_raised(error)
         self.close()
 
-    def _start(self) -> None:
+    def _before_read(self) -> None:
         self._spans.end()
-        crashes.reading(self._watched_group)
-        self._open()
+        crashes.register_reader(self._watched_group)
+        self._mark_started()
 
-    def _open(self) -> None:
+    def _mark_started(self) -> None:
         if not self._started:
-            self._core.closing.check()
+            self._core.closing.raise_if_closing()
             self._started = True
-            opened(self.stand_in)
+            register_open_client(self.stand_in)
 
     def __iter__(self) -> Iterator[Record[K, V]]:
         self._core.usable()
         try:
             with self._core.closing:
-                self._start()
+                self._before_read()
                 while True:
                     records = self._core.fetched()
-                    yield from records if telemetry.tracer is None else self._spans.around(records, self._spans.begin)
+                    yield from (
+                        records if telemetry.tracer is None else self._spans.iter_in_spans(records, self._spans.begin)
+                    )
                     self._background.run(self._core.fill())
                     if self._core.at_end:
                         return
@@ -234,10 +236,10 @@ class Consumer(Generic[K, V]):
         self._core.usable()
         try:
             with self._core.closing:
-                self._start()
+                self._before_read()
                 core, run = self._core, self._background.run
                 while batch := core.full_batch(max_records) or run(core.next_batch(max_records, max_wait)):
-                    yield from self._spans.around([Batch(batch, self, batch._ends)], self._spans.begin_batch)
+                    yield from self._spans.iter_in_spans([Batch(batch, self, batch._ends)], self._spans.begin_batch)
         finally:
             del self  # a notebook keeps the traceback of an interrupt, and with it this frame
 
@@ -251,13 +253,13 @@ class Consumer(Generic[K, V]):
         without ``with``, the first ``poll`` may take a second to find where "latest" is.
         """
         if type(timeout) is not float and type(timeout) is not int:  # ``checks_arguments`` is too slow for each record
-            timeout = checked_argument("poll(): timeout", timeout, float | None)
+            timeout = coerce_argument("poll(): timeout", timeout, float | None)
         if not self._polls_directly or telemetry.tracer is not None or self._core.closing.begun:
-            self._core.closing.check()
+            self._core.closing.raise_if_closing()
             with self._core.closing:
-                self._start()
+                self._before_read()
             self._polls_directly = telemetry.tracer is None and self._watched_group is None
-        record = self._handout.take()
+        record = self._handout.next_record()
         if record is not None and self._polls_directly:
             return record
         until = None if timeout is None else clock.now() + timeout
@@ -362,30 +364,30 @@ class Consumer(Generic[K, V]):
         self._spans.end()
         if self._closed or (self._core.closing.begun and self._core.in_callback):
             return
-        closed(self.stand_in)
+        unregister_client(self.stand_in)
         if self._finalizer is not None:
             self._finalizer.cancel()
         try:
-            self._background.end(self._end(), limit_s)
+            self._background.run_close(self._close_core_and_cluster(), limit_s)
         except TimeoutError:
             log.warning("a consumer is not closed yet after %g s", limit_s)
         finally:
             self._closed = True
 
-    async def _end(self) -> None:
+    async def _close_core_and_cluster(self) -> None:
         try:
             await self._core.close()
         finally:
             if self._own_cluster is not None:
                 await self._own_cluster.close()
 
-    async def _end_forgotten(self) -> None:
+    async def _close_after_gc(self) -> None:
         self._spans.end()
         try:
-            await self._end()
+            await self._close_core_and_cluster()
         finally:
             self._closed = True
-            closed(self)
+            unregister_client(self)
 
     def close_at_exit(self, timeout_s: float) -> None:
         """Internal: closes the consumer at the interpreter's exit.
@@ -398,7 +400,7 @@ class Consumer(Generic[K, V]):
             log.warning("a consumer could not be closed at exit: %s", error)
 
 
-def on_thread(callback: Callback | None, loop: Background) -> Any:
+def wrap_rebalance_callback(callback: Callback | None, loop: Background) -> Any:
     """The rebalance callback, wrapped for the background loop.
 
     A plain function runs in a thread, because it may call the client and wait. A coroutine function runs on the
@@ -407,15 +409,15 @@ def on_thread(callback: Callback | None, loop: Background) -> Any:
     if callback is None or inspect.iscoroutinefunction(callback):
         return callback
 
-    async def call(partitions: list[TopicPartition]) -> None:
+    async def call_in_thread(partitions: list[TopicPartition]) -> None:
         context = contextvars.copy_context()
-        thread = begin(loop.in_thread(lambda: context.run(callback, partitions)))
+        thread = start_task(loop.run_in_thread(lambda: context.run(callback, partitions)))
         try:
-            result = await result_of(thread)
+            result = await await_shielded(thread)
         except asyncio.CancelledError:
             await asyncio.wait([thread])  # a thread cannot be stopped, and the next callback must not run beside it
             raise
         if inspect.isawaitable(result):
             await result
 
-    return call
+    return call_in_thread

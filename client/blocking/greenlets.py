@@ -14,7 +14,7 @@ import threading
 from typing import Any
 
 
-def patched() -> bool:
+def is_gevent_patched() -> bool:
     """Whether gevent has made threads greenlets."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and bool(monkey.is_module_patched("threading"))
@@ -40,16 +40,16 @@ def keep_loop_private() -> None:
     own, earlier = greenlet.getcurrent(), greenlet.gettrace()
     hidden: asyncio.AbstractEventLoop | None = None
 
-    def swap() -> None:
+    def swap_running_loop() -> None:
         nonlocal hidden
         shown, hidden = hidden, asyncio._get_running_loop()
         asyncio._set_running_loop(shown)
 
-    def switched(event: str, greenlets: tuple[Any, Any]) -> None:
+    def on_greenlet_switch(event: str, greenlets: tuple[Any, Any]) -> None:
         if own in greenlets:
-            swap()
+            swap_running_loop()
         if earlier is not None:
             earlier(event, greenlets)
 
-    swap()
-    greenlet.settrace(switched)
+    swap_running_loop()
+    greenlet.settrace(on_greenlet_switch)

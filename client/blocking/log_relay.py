@@ -46,9 +46,9 @@ class LogRelay:
             self._dropped += 1
             return
         self._waiting.append(partial(contextvars.copy_context().run, _handle, record))
-        self._start()
+        self._ensure_thread()
 
-    def catch_up(self, limit_s: float | None = None) -> None:
+    def wait_until_handled(self, limit_s: float | None = None) -> None:
         """Waits until the records so far are handled, so that a call's warnings come before what follows the call.
 
         The caller may hold a handler's lock. So without ``limit_s`` the wait is short, and is not repeated in vain.
@@ -60,19 +60,21 @@ class LogRelay:
         handled = threading.Lock()
         handled.acquire()
         self._waiting.append(handled.release)
-        if not self._start():
-            self._work()
+        if not self._ensure_thread():
+            self._handle_queued_records()
         self._slow = not handled.acquire(timeout=CATCH_UP_S if limit_s is None else limit_s)
 
-    def _start(self) -> bool:
+    def _ensure_thread(self) -> bool:
         if not self._busy.locked():
             try:
-                threading.Thread(target=self._work, name="logeion-log", daemon=True).start()
-            except RuntimeError:  # no thread can be started at the interpreter's exit; ``catch_up`` does the work then
+                threading.Thread(target=self._handle_queued_records, name="logeion-log", daemon=True).start()
+            except (
+                RuntimeError
+            ):  # no thread can be started at the interpreter's exit; ``wait_until_handled`` does the work then
                 return False
         return True
 
-    def _work(self) -> None:
+    def _handle_queued_records(self) -> None:
         while self._waiting and self._busy.acquire(blocking=False):
             self._handling = threading.get_ident()
             try:

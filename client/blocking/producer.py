@@ -17,21 +17,34 @@ import msgspec
 from logeion.wire.errors import LogeionError
 
 from .. import telemetry
-from ..aio.subscriber import source_of
-from ..arguments import checked_argument, checks_arguments
+from ..aio.subscriber import transaction_source_for
+from ..arguments import checks_arguments, coerce_argument
 from ..errors import BufferFullError, ClosedError, TransactionStateError
-from ..forks import closed_here, of_the_parent, watch
+from ..forks import register_for_fork, used_after_fork_error, warn_close_after_fork
 from ..net.cluster import Cluster
 from ..producer.batches import Failure, OutgoingBatch
-from ..producer.deliveries import RecordMetadata, end_span, metadata_of
-from ..producer.producer import Headers, unsent
+from ..producer.deliveries import RecordMetadata, end_span, record_metadata
+from ..producer.producer import Headers, format_unsent_records
 from ..producer.producer import Producer as Core
-from ..producer.record_bytes import GivenHeaders, checked_headers, checked_partition, checked_timestamp, size_bound
+from ..producer.record_bytes import (
+    GivenHeaders,
+    record_size_upper_bound,
+    validate_headers,
+    validate_partition,
+    validate_timestamp,
+)
 from ..producer.transaction_offsets import GroupIdentity, Offsets
 from ..registry.registered import UnregisteredError
-from ..settings import StandaloneProducerSettings, checked
+from ..settings import StandaloneProducerSettings, validate_settings
 from ..topics import Topic
-from .background import Background, closed, leaving_s, log, opened, own_cluster
+from .background import (
+    Background,
+    exit_flush_timeout_s,
+    log,
+    register_open_client,
+    start_own_cluster,
+    unregister_client,
+)
 from .consumer import Consumer
 from .waiting import wait_interruptibly
 
@@ -75,7 +88,7 @@ class SendFuture(msgspec.Struct, eq=False):
 
     def done(self) -> bool:
         """Whether the record is acknowledged or has failed."""
-        return self._failure is not None or (self._batch is not None and self._batch.part(self._index)[0].done)
+        return self._failure is not None or (self._batch is not None and self._batch.locate_record(self._index)[0].done)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         """The record's error, or None if it was acknowledged.
@@ -83,20 +96,20 @@ class SendFuture(msgspec.Struct, eq=False):
         Waits up to ``timeout`` seconds for the result (None: no limit), then raises TimeoutError.
         """
         if timeout is not None and type(timeout) not in (int, float):
-            timeout = checked_argument("timeout", timeout, float | None)
+            timeout = coerce_argument("timeout", timeout, float | None)
         if not self.done():
             self._producer.await_future(self, timeout)
         if self._failure is not None:
-            self._failure.see_all()
+            self._failure.mark_all_seen()
             return self._failure.error
         assert self._batch is not None
-        return self._batch.look(self._index)
+        return self._batch.get_error_and_mark_seen(self._index)
 
     def peek(self) -> BaseException | None:
         """Internal: the record's error so far. The failure does not count as seen by the program."""
         if self._failure is not None:
             return self._failure.error
-        return None if self._batch is None else self._batch.part(self._index)[0].error
+        return None if self._batch is None else self._batch.locate_record(self._index)[0].error
 
     def result(self, timeout: float | None = None) -> RecordMetadata:
         """The record's partition, offset and timestamp, once it is acknowledged.
@@ -107,7 +120,7 @@ class SendFuture(msgspec.Struct, eq=False):
         if error is not None:
             raise error
         assert self._batch is not None
-        return metadata_of(self._batch, self._index, self._timestamp_ms)
+        return record_metadata(self._batch, self._index, self._timestamp_ms)
 
     get = result
 
@@ -117,22 +130,22 @@ class SendFuture(msgspec.Struct, eq=False):
 
     def add_callback(self, callback: Callable[..., object], *args: Any) -> SendFuture:
         """Calls ``callback(*args, RecordMetadata)`` once the record is acknowledged, or now if it already is."""
-        return self._add(callback, args, False)
+        return self._register_callback(callback, args, False)
 
     def add_errback(self, callback: Callable[..., object], *args: Any) -> SendFuture:
         """Calls ``callback(*args, error)`` if the record fails, or now if it already has."""
-        return self._add(callback, args, True)
+        return self._register_callback(callback, args, True)
 
-    def _add(self, callback: Any, args: tuple[Any, ...], for_errors: bool) -> SendFuture:
+    def _register_callback(self, callback: Any, args: tuple[Any, ...], for_errors: bool) -> SendFuture:
         if not callable(callback):
-            checked_argument("callback", callback, Callable)
+            coerce_argument("callback", callback, Callable)
         producer = self._producer
         producer._added.append(_Callback(self, callback, args, for_errors, copy_context() or None))
         # A staged record needs no wake-up: the loop attaches new callbacks after it has taken records off the stage.
         if self._batch is not None or self._failure is not None:
-            if producer.background.elsewhere:
-                raise of_the_parent()
-            producer._wake()
+            if producer.background.is_in_forked_child:
+                raise used_after_fork_error()
+            producer._wake_loop()
         return self
 
     # On the background loop only
@@ -142,7 +155,7 @@ class SendFuture(msgspec.Struct, eq=False):
         if (batch := self._batch) is not None:
             index = self._index
             if batch.parts:
-                batch, index = batch.part(index)
+                batch, index = batch.locate_record(index)
             if batch.done:
                 notify(batch)
             else:
@@ -189,11 +202,11 @@ class _Callback(msgspec.Struct, eq=False, gc=False):
                 self.future.exception()  # seen now, because a flush may end before the function runs
             producer = self.future._producer
             if not producer._due:
-                producer.background.loop.call_soon(producer._call_due)
+                producer.background.loop.call_soon(producer._run_due_callbacks)
             producer._due.append(self)
 
 
-def _span_ender(span: telemetry.Span, future: SendFuture) -> _Notify:
+def _end_span_callback(span: telemetry.Span, future: SendFuture) -> _Notify:
     return lambda _: end_span(span, future)
 
 
@@ -235,10 +248,10 @@ class Producer:
 
         Raises ConfigError, ConnectError.
         """
-        taken = checked(StandaloneProducerSettings, settings, config)
-        loop, cluster = own_cluster(taken)
+        taken = validate_settings(StandaloneProducerSettings, settings, config)
+        loop, cluster = start_own_cluster(taken)
         try:
-            self._begin(cluster, loop, taken)
+            self._initialize(cluster, loop, taken)
         except BaseException:
             loop.run(cluster.close())
             raise
@@ -246,19 +259,19 @@ class Producer:
 
     @classmethod
     def of(cls, cluster: Cluster, background: Background, settings: dict[str, Any]) -> Producer:
-        """Internal: a producer on a shared connection, from settings that are already ``checked``. Raises
+        """Internal: a producer on a shared connection, from settings that are already ``validate_settings``. Raises
         ConfigError."""
         self = cls.__new__(cls)
-        self._begin(cluster, background, settings)
+        self._initialize(cluster, background, settings)
         return self
 
-    def _begin(self, cluster: Cluster, background: Background, taken: dict[str, Any]) -> None:
+    def _initialize(self, cluster: Cluster, background: Background, taken: dict[str, Any]) -> None:
         self.background = background
         self._own_cluster = None
         buffer = taken.get("buffer_memory", 32 * 1024 * 1024)
         self._stage_limit = min(STAGE_BYTES, max(buffer // 4, 1))
         taken["buffer_memory"] = max(buffer - self._stage_limit, 1)
-        self._core = background.run(_start(cluster, taken))
+        self._core = background.run(_start_core_producer(cluster, taken))
         self._plain = self._core.plain
         self._transaction = self._core.transaction_state
         self._ending = 0  # the number of the last transaction whose commit or abort has begun
@@ -278,8 +291,8 @@ class Producer:
         self._topics: set[str] = set()
         self._drainer: asyncio.Task[None] | None = None
         self._closed = False
-        watch(self)
-        opened(self)
+        register_for_fork(self)
+        register_open_client(self)
 
     def forked(self) -> None:
         """Internal: makes every ``send`` in a forked child fail: with no topic known, ``send`` asks the loop, which
@@ -287,7 +300,7 @@ class Producer:
         self._topics = set()
         self._lock = threading.RLock()
         self._room = threading.Condition(self._lock)
-        error = of_the_parent()
+        error = used_after_fork_error()
         for future, *_ in self._stage:
             future.abandon(error)
         self._stage = deque()
@@ -308,7 +321,7 @@ class Producer:
         """Internal: closes the producer at the end of a ``with``, with the class of its exception or None."""
         if kind is not None:
             self._core.failures.raises = False  # they are logged, so that they do not hide that exception
-        self.close(leaving_s(kind))
+        self.close(exit_flush_timeout_s(kind))
 
     @overload
     def send(
@@ -371,12 +384,12 @@ class Producer:
             except UnregisteredError:
                 self.background.run(self._core.prepare(topic))
                 name, data, key_data = self._core.encoded(topic, value, key)
-        headers = checked_headers(headers) if headers else ()
-        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
+        headers = validate_headers(headers) if headers else ()
+        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else validate_timestamp(timestamp_ms)
         future, span = SendFuture(self, None, stamp), None
         if telemetry.tracer is not None:  # here, because only the caller's thread knows its current span
             span, headers = telemetry.tracer.send(name, headers)
-            future.attach(_span_ender(span, future))  # the loop does not have the future yet
+            future.attach(_end_span_callback(span, future))  # the loop does not have the future yet
         try:
             if name not in self._topics:
                 if self._closed:
@@ -384,20 +397,20 @@ class Producer:
                 self.background.run(self._core.prepare(name))
                 self._topics.add(name)
             if partition is not None:
-                partition = partition if type(partition) is int else checked_partition(partition)
+                partition = partition if type(partition) is int else validate_partition(partition)
                 if self._core.lacks(name, partition) and threading.current_thread() is not self.background.thread:
                     self.background.run(self._core.look_up(name, partition))
             if headers:
-                size = size_bound(key_data, data, headers)
+                size = record_size_upper_bound(key_data, data, headers)
             else:
                 size = 24 + (len(key_data) if key_data else 0) + (len(data) if data else 0)
             with self._lock:
                 if self._closed:
                     raise ClosedError("the producer was closed")
                 if self._staged_bytes and self._staged_bytes + size > self._stage_limit:
-                    self._wait_for_room(size)
+                    self._wait_for_stage_space(size)
                 if transaction is not None:
-                    transaction.check_sending(number)
+                    transaction.check_can_send(number)
                     if number == self._ending:
                         raise TransactionStateError("the transaction is ending", "finish each send before the commit")
                 self._stage.append((future, name, data, key_data, headers, partition, stamp, size))
@@ -405,33 +418,33 @@ class Producer:
                 self._staged += 1
                 if not self._scheduled:
                     self._scheduled = True
-                    self._wake()
+                    self._wake_loop()
         except BaseException as error:
             if span is not None:
                 span.end(error)
             raise
         return future
 
-    def _wake(self) -> None:
+    def _wake_loop(self) -> None:
         """Wakes the loop, unless a wake-up is pending.
 
         Each wake-up has its own flag, which is published last. So a signal cannot leave a flag without a wake-up.
         """
         if not self._wake_pending[0]:
             pending = [True]
-            self.background.loop.call_soon_threadsafe(self._woken, pending)
+            self.background.loop.call_soon_threadsafe(self._on_loop_wakeup, pending)
             self._wake_pending = pending
 
-    def _wait_for_room(self, size: int) -> None:
-        self.background.loop.call_soon_threadsafe(self._drain)
+    def _wait_for_stage_space(self, size: int) -> None:
+        self.background.loop.call_soon_threadsafe(self._drain_stage)
         limit = self._core.max_block_s
         if threading.current_thread() is self.background.thread:
             limit = 0.0  # a callback sends: the loop cannot wait for itself
 
-        def room() -> bool:
+        def has_space_or_closed() -> bool:
             return self._closed or not self._staged_bytes or self._staged_bytes + size <= self._stage_limit
 
-        if not wait_interruptibly(lambda seconds: self._room.wait_for(room, seconds), limit):
+        if not wait_interruptibly(lambda seconds: self._room.wait_for(has_space_or_closed, seconds), limit):
             raise BufferFullError(
                 f"the producer's buffer (buffer_memory) is full, and had no room for another record within {limit:g} s "
                 "(max_block_ms)",
@@ -447,16 +460,16 @@ class Producer:
         Raises TimeoutError after ``timeout`` seconds (None: no limit). With ``raise_on_failure`` it raises the first
         error that the program has not looked at.
         """
-        self._settle(timeout)
+        self._wait_for_acks(timeout)
         self._core.failures.raise_unseen()
 
-    def _settle(self, timeout: float | None) -> None:
+    def _wait_for_acks(self, timeout: float | None) -> None:
         with self._lock:
             mark = self._staged
         try:
             self.background.run(self._flush(mark), timeout)
         except TimeoutError:
-            left = f"{self._count()} records are not acknowledged"
+            left = f"{self._unacknowledged_count()} records are not acknowledged"
             raise TimeoutError(f"not flushed within {timeout or 0:g} s: {left}") from None
 
     @contextlib.contextmanager
@@ -483,7 +496,7 @@ class Producer:
 
         The producer's own ``with`` and its first transaction do this, too. Raises TransactionError.
         """
-        self.background.run(self._core.transactions.init())
+        self.background.run(self._core.transactions.init_transactions())
 
     def begin_transaction(self, *consumers: Consumer[Any, Any]) -> None:
         """Opens a transaction; see ``transaction`` for ``consumers``. Raises TransactionError, ConfigError."""
@@ -491,7 +504,9 @@ class Producer:
             if not isinstance(consumer, Consumer):
                 raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(consumer).__name__}")
         self.background.run(
-            self._core.transactions.begin([source_of(consumer.subscriber, consumer) for consumer in consumers])
+            self._core.transactions.begin(
+                [transaction_source_for(consumer.subscriber, consumer) for consumer in consumers]
+            )
         )
 
     @checks_arguments
@@ -520,8 +535,8 @@ class Producer:
         Records that are not acknowledged by then fail with ClosedError. With ``raise_on_failure`` the call then raises
         as ``flush`` does.
         """
-        if self.background.elsewhere:
-            closed_here()
+        if self.background.is_in_forked_child:
+            warn_close_after_fork()
             return
         if not self._closed:
             self.background.check_may_wait()
@@ -534,16 +549,16 @@ class Producer:
             try:
                 # The unsent records are logged below, as after any other interruption of the flush.
                 with contextlib.suppress(TimeoutError):
-                    self._settle(timeout)
+                    self._wait_for_acks(timeout)
             finally:
-                closed(self)
-                self.background.run(self._end())
+                unregister_client(self)
+                self.background.run(self._close_and_fail_unsent())
                 if self._own_cluster is not None:
                     self.background.run(self._own_cluster.close())
         except BaseException:
             self._core.failures.log_now()
             raise
-        self._core.failures.finish()
+        self._core.failures.report_remaining()
 
     def close_at_exit(self, timeout_s: float) -> None:
         """Internal: closes the producer at the interpreter's exit: sends what it can, and logs what it could not
@@ -554,7 +569,7 @@ class Producer:
         except (LogeionError, CancelledError) as error:
             log.warning("a producer could not be closed at exit: %s", error)
 
-    def _count(self) -> int:
+    def _unacknowledged_count(self) -> int:
         return len(self._stage) + self._core.unacknowledged
 
     def await_future(self, future: SendFuture, timeout: float | None) -> None:
@@ -563,14 +578,14 @@ class Producer:
         known, waiting = threading.Lock(), True
         known.acquire()
 
-        def wake(_: object) -> None:
+        def on_record_done(_: object) -> None:
             if waiting and future.peek() is not None:
                 future.exception()  # seen now, because another thread's flush may end before this thread runs
             known.release()
 
         try:
-            self._awaited.append((future, wake))
-            self._wake()
+            self._awaited.append((future, on_record_done))
+            self._wake_loop()
             wait_interruptibly(lambda seconds: known.acquire(timeout=seconds), timeout)
         finally:
             waiting = False
@@ -579,19 +594,19 @@ class Producer:
 
     # On the background loop only
 
-    def _woken(self, pending: list[bool]) -> None:
+    def _on_loop_wakeup(self, pending: list[bool]) -> None:
         pending[0] = False
         if not self._awaited:
             self._attach_callbacks()
             if self._stage:
-                self._stage_timer = self.background.loop.call_later(STAGE_S, self._drain)
+                self._stage_timer = self.background.loop.call_later(STAGE_S, self._drain_stage)
             return
         if self._stage_timer is not None:
             self._stage_timer.cancel()
         awaited = [self._awaited.popleft() for _ in range(len(self._awaited))]
-        self._give()  # also if the drainer is about to run: these records need their batches now
+        self._move_staged_to_core()  # also if the drainer is about to run: these records need their batches now
         if self._stage:
-            self._drain()
+            self._drain_stage()
         for future, wake in awaited:
             future.attach(wake)
             if future._batch is not None and self._core.on_wait is not None:
@@ -603,7 +618,7 @@ class Producer:
             callback = added.popleft()
             callback.future.attach(callback)
 
-    def _call_due(self) -> None:
+    def _run_due_callbacks(self) -> None:
         due, self._due = self._due, []
         for callback in due:
             future, context = callback.future, callback.context or Context()
@@ -611,7 +626,7 @@ class Producer:
                 if callback.for_errors or future._batch is None:
                     outcome: object = future.peek()
                 else:
-                    outcome = metadata_of(future._batch, future._index, future._timestamp_ms)
+                    outcome = record_metadata(future._batch, future._index, future._timestamp_ms)
                 if callback.args:
                     context.run(callback.function, *callback.args, outcome)
                 else:
@@ -619,13 +634,13 @@ class Producer:
             except BaseException:  # it must not cost other records their callbacks
                 log.exception("a callback for a record raised an exception")
 
-    def _drain(self) -> None:
+    def _drain_stage(self) -> None:
         if self._drainer is None:
-            self._give()
+            self._move_staged_to_core()
             if self._stage:
-                self._drainer = self.background.loop.create_task(self._give_when_there_is_room())
+                self._drainer = self.background.loop.create_task(self._drain_when_buffer_frees())
 
-    def _give(self) -> bool:
+    def _move_staged_to_core(self) -> bool:
         """Moves staged records to the core producer. Returns False if its buffer has no room for the next one."""
         place, stage = self._core.place, self._stage
         freed, fits = 0, True
@@ -646,7 +661,7 @@ class Producer:
             ) as error:  # from the program's own partitioner: it fails this record only
                 telemetry.SENT.add(1, topic, telemetry.error_type(error))
                 if self._transaction is not None:
-                    self._core.transactions.fail(error)
+                    self._core.transactions.fail_transaction(error)
                 future.refused(self._core.failures.add(topic, error, 1))
             stage.popleft()
             self._given += 1
@@ -659,11 +674,11 @@ class Producer:
                 self._room.notify_all()
         return fits
 
-    async def _give_when_there_is_room(self) -> None:
+    async def _drain_when_buffer_frees(self) -> None:
         try:
             while self._stage:
                 # A record may also be left because another thread has staged it just now.
-                if not self._give():
+                if not self._move_staged_to_core():
                     *_, size = self._stage[0]
                     await self._core.room(size)
         finally:
@@ -671,39 +686,39 @@ class Producer:
 
     async def _flush(self, mark: int) -> None:
         while True:
-            self._drain()
+            self._drain_stage()
             given = self._given
             await self._core.settle()
             if given >= mark:
                 return
             await asyncio.sleep(0)
 
-    def _seal(self) -> None:
+    def _seal_transaction(self) -> None:
         """Lets no more records join the transaction."""
         with self._lock:
             self._ending = self._core.transactions.state.number
 
     async def _commit(self) -> None:
-        self._seal()
-        self._drain()
+        self._seal_transaction()
+        self._drain_stage()
         if self._stage:
             await self._flush(self._staged)
         await self._core.transactions.commit()
 
     async def _abort(self, error: BaseException | None) -> None:
         transactions = self._core.transactions
-        self._seal()
+        self._seal_transaction()
         if self._stage:
-            transactions.state.abandon()
-            self._give()  # refuses all staged records
-        await (transactions.abort() if error is None else transactions.abort_after(error))
+            transactions.state.mark_aborted_by_user()
+            self._move_staged_to_core()  # refuses all staged records
+        await (transactions.abort() if error is None else transactions.abort_after_error(error))
 
-    async def _end(self) -> None:
+    async def _close_and_fail_unsent(self) -> None:
         if self._drainer is not None:
             self._drainer.cancel()
-        if left := self._count():
+        if left := self._unacknowledged_count():
             topics = self._core.unsent_topics() | {topic for _, topic, *_ in self._stage}
-            log.warning("a producer was closed with %s", unsent(left, topics))
+            log.warning("a producer was closed with %s", format_unsent_records(left, topics))
         await self._core.end(told=True)
         error = ClosedError("the producer was closed before this record was sent")
         while self._stage:
@@ -712,5 +727,5 @@ class Producer:
         self._attach_callbacks()
 
 
-async def _start(cluster: Cluster, settings: dict[str, Any]) -> Core:
+async def _start_core_producer(cluster: Cluster, settings: dict[str, Any]) -> Core:
     return await Core(cluster, **settings).__aenter__()

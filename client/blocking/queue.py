@@ -10,9 +10,9 @@ from ..aio.queue import Queue as Core
 from ..arguments import checks_arguments
 from ..net.cluster import Cluster
 from ..queues.django_connections import close_broken_connections
-from ..queues.handlers import attempt, check_done, check_handler
+from ..queues.handlers import check_handler, check_handler_result, guard_job_attempt
 from ..queues.jobs import Job
-from .background import Background, closed, log, opened
+from .background import Background, log, register_open_client, unregister_client
 from .consumer import CLOSE_S
 
 K = TypeVar("K")
@@ -45,34 +45,34 @@ class Queue(Generic[K, V]):
     def __init__(
         self, cluster: Cluster, background: Background, topics: Sequence[Any], group: str, settings: Mapping[str, Any]
     ) -> None:
-        """Use ``Client.queue``. ``settings`` are already ``checked``. Raises ConfigError."""
+        """Use ``Client.queue``. ``settings`` are already ``validate_settings``. Raises ConfigError."""
 
-        async def make() -> Core[K, V]:
+        async def create_core_queue() -> Core[K, V]:
             return Core(cluster, topics, group, settings, run=background.run)
 
-        self._core = background.run(make())
+        self._core = background.run(create_core_queue())
         self._background, self._group = background, group
         self._stopped = False  # the core learns of it later, in the loop
-        opened(self)
+        register_open_client(self)
 
     def __enter__(self) -> Queue[K, V]:
         self._background.run(self._core.__aenter__())
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
-        crashes.raised(error)
+        crashes.on_exception_raised(error)
         self.close()
 
     def __iter__(self) -> Iterator[Job[K, V]]:
         job = self.poll(None)
         while job is not None:
             yield job
-            job = self._take_in_burst() or self._background.run(self._next())
+            job = self._take_in_burst() or self._background.run(self._next_job())
 
     def _take_in_burst(self) -> Job[K, V] | None:
         return None if self._stopped else self._core.take_in_burst()
 
-    async def _next(self) -> Job[K, V] | None:
+    async def _next_job(self) -> Job[K, V] | None:
         return None if self._core.stopped else await self._core.poll(None)
 
     def run(self, handler: Callable[[Job[K, V]], object]) -> None:
@@ -82,11 +82,11 @@ class Queue(Generic[K, V]):
         logged, the job is released, and the loop goes on. Raises ConfigError, KafkaError, RegistryError, ClosedError.
         """
         check_handler(handler, may_await=False)
-        crashes.reading(self._group)
+        crashes.register_reader(self._group)
         self.__enter__()
         while (job := self._take_in_burst() or self._background.run(self._core.next_readable())) is not None:
-            with attempt(self._group, job, close_broken_connections):
-                check_done(handler(job))
+            with guard_job_attempt(self._group, job, close_broken_connections):
+                check_handler_result(handler(job))
 
     @checks_arguments
     def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:
@@ -95,7 +95,7 @@ class Queue(Generic[K, V]):
         Raises KafkaError, DecodeError (the job is released), RegistryError (the job is kept), and ClosedError
         after ``close``. Raises LockLostError after a retried job has kept the client from renewing its lock.
         """
-        crashes.reading(self._group)
+        crashes.register_reader(self._group)
         return self._take_in_burst() or self._background.run(self._core.poll(timeout))
 
     def stop(self) -> None:
@@ -109,9 +109,9 @@ class Queue(Generic[K, V]):
     def close(self) -> None:
         """Sends the outcomes of ended jobs, releases all other jobs, and leaves the group. Takes seconds at most."""
         self._stopped = True
-        closed(self)
+        unregister_client(self)
         try:
-            self._background.end(self._core.close(), CLOSE_S)
+            self._background.run_close(self._core.close(), CLOSE_S)
         except TimeoutError:
             log.warning("a queue is not closed yet after %g s", CLOSE_S)
 

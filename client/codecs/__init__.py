@@ -61,11 +61,11 @@ class SchemaCodec(ABC):
         """The object in a payload that ``encode`` has written. Raises ValueError."""
 
     @abstractmethod
-    def decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
+    def build_decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
         """A function from what follows the id of the writer's schema to an object. Both raise ValueError."""
 
     @abstractmethod
-    def rewriter(self, subject: SchemaDefinition) -> Rewriter:
+    def build_rewriter(self, subject: SchemaDefinition) -> Rewriter:
         """How to write in a subject's schema of the same format. Raises ValueError if the type does not fit it."""
 
 
@@ -85,12 +85,12 @@ def schema_codec(kind: Any, codec: str) -> SchemaCodec:
     return found
 
 
-def parsed(source: SchemaDefinition, known: dict[int, Schema] | None = None) -> Schema:
+def parse_registry_schema(source: SchemaDefinition, known: dict[int, Schema] | None = None) -> Schema:
     """A schema that a registry holds, parsed. ``known`` has the imports that are parsed already. Raises SchemaError."""
     from logeion.schemas import parse
 
     known = {} if known is None else known
     if id(source) not in known:
-        references = {name: parsed(imported, known) for name, imported in source.imports}
+        references = {name: parse_registry_schema(imported, known) for name, imported in source.imports}
         known[id(source)] = parse(source.format, source.text, references, stored=True)
     return known[id(source)]

@@ -11,11 +11,11 @@ from typing import Any
 from logeion.schemas.avro.schema import AvroSchema
 from logeion.wire.errors import ConfigError
 
-from . import Rewriter, SchemaCodec, SchemaDefinition, parsed
-from .avro_reader import decoder
-from .avro_rewriter import rewriter
+from . import Rewriter, SchemaCodec, SchemaDefinition, parse_registry_schema
+from .avro_reader import build_decoder
+from .avro_rewriter import build_rewriter
 from .avro_schema import schema_of
-from .avro_writer import encoder
+from .avro_writer import build_encoder
 from .plain import Writer
 from .shapes import shape_of
 
@@ -39,22 +39,24 @@ class AvroCodec(SchemaCodec):
                 stacklevel=1,
             )
         self.source: SchemaDefinition = SchemaDefinition("AVRO", json.dumps(schema, separators=(",", ":")))
-        self.encode: Callable[[Any], bytes] = encoder(self._shape)
+        self.encode: Callable[[Any], bytes] = build_encoder(self._shape)
 
     @cached_property
     def _own_decoder(self) -> Callable[[bytes], Any]:
-        return self.decoder(self.source)
+        return self.build_decoder(self.source)
 
     def decode(self, payload: bytes) -> Any:
         return self._own_decoder(payload)
 
-    def decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
-        schema = parsed(writer)
+    def build_decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
+        schema = parse_registry_schema(writer)
         assert isinstance(schema, AvroSchema)
-        decode = decoder(schema.root, self._shape)
-        return (lambda payload: decode(schema.with_length(payload))) if schema.is_single_decimal else decode
+        decode = build_decoder(schema.root, self._shape)
+        return (lambda payload: decode(schema.with_length_prefix(payload))) if schema.is_single_decimal else decode
 
-    def rewriter(self, subject: SchemaDefinition) -> Rewriter:
-        schema = parsed(subject)
+    def build_rewriter(self, subject: SchemaDefinition) -> Rewriter:
+        schema = parse_registry_schema(subject)
         assert isinstance(schema, AvroSchema)
-        return Rewriter(None if schema.text == parsed(self.source).text else rewriter(self._shape, schema.root))
+        return Rewriter(
+            None if schema.text == parse_registry_schema(self.source).text else build_rewriter(self._shape, schema.root)
+        )

@@ -11,12 +11,12 @@ from dataclasses import replace
 from functools import partial
 from uuid import UUID
 
-from logeion.schemas.avro.binary import READERS, Read, encoded, encoded_block
-from logeion.schemas.avro.logical import DECIMAL_BYTES_MAX, Convert, from_decimal, to_decimal
+from logeion.schemas.avro.binary import READERS, Read, encode_block, encode_primitive
+from logeion.schemas.avro.logical import DECIMAL_BYTES_MAX, Convert, bytes_to_decimal, decimal_to_bytes
 from logeion.schemas.avro.types import Type
 from logeion.schemas.avro.writing import Writer
 
-from .avro_reader import Readers, blocks, converted, indexed, refusing
+from .avro_reader import Readers, array_reader, converting_reader, failing_reader, index_dispatch_reader
 from .shapes import Array, Branch, Choice, Enum, Map, Record, Scalar, Shape
 
 _FROM_MICROSECONDS: dict[str, Convert] = {
@@ -25,9 +25,9 @@ _FROM_MICROSECONDS: dict[str, Convert] = {
 }
 
 
-def rewriter(shape: Shape, theirs: Type) -> Callable[[bytes], bytes]:
+def build_rewriter(shape: Shape, theirs: Type) -> Callable[[bytes], bytes]:
     """Raises ValueError if no value of the shape fits. The function raises it for a value that does not."""
-    read = _Rewriters().of(shape, theirs)
+    read = _Rewriters().build_rewriter(shape, theirs)
 
     def rewrite(payload: bytes) -> bytes:
         try:
@@ -38,7 +38,7 @@ def rewriter(shape: Shape, theirs: Type) -> Callable[[bytes], bytes]:
     return rewrite
 
 
-def _first_fit(tries: list[tuple[bytes, Read]]) -> Read:
+def _first_fit_rewriter(tries: list[tuple[bytes, Read]]) -> Read:
     def read(data: bytes, at: int) -> tuple[bytes, int]:
         for number, rewrite in tries:
             try:
@@ -51,35 +51,35 @@ def _first_fit(tries: list[tuple[bytes, Read]]) -> Read:
     return read
 
 
-def _whole(number: float) -> int | float:
+def _to_int_if_whole(number: float) -> int | float:
     return int(number) if number.is_integer() else number
 
 
-def _rescaled(scale: int, theirs: Type) -> Convert:
+def _decimal_rescaler(scale: int, theirs: Type) -> Convert:
     """Converts the bytes of a decimal with this scale to those of another decimal type. Both raise ValueError."""
     digits, places = theirs.properties.get("precision"), theirs.properties.get("scale", 0)
     if type(digits) is not int or not 0 <= places <= digits or max(places, theirs.size) > DECIMAL_BYTES_MAX:
         raise ValueError(f"a decimal with precision {digits} and scale {places} cannot be written")
 
     def convert(data: bytes) -> bytes:
-        unscaled = from_decimal(digits, places, to_decimal(scale, data))
+        unscaled = decimal_to_bytes(digits, places, bytes_to_decimal(scale, data))
         return unscaled.rjust(theirs.size, b"\xff" if unscaled[0] > 0x7F else b"\0")
 
     return convert
 
 
-def _conversion(shape: Scalar, theirs: Type) -> Convert | None:
+def _scalar_converter(shape: Scalar, theirs: Type) -> Convert | None:
     """From the plain value of the class's schema to that of the subject's."""
     if shape.logical == "decimal":
-        return _rescaled(shape.scale, theirs)
+        return _decimal_rescaler(shape.scale, theirs)
     if shape.logical.endswith("-micros"):
         return _FROM_MICROSECONDS.get(theirs.properties["logicalType"].rpartition("-")[2])
     conversions: dict[tuple[str, str], Convert] = {
         ("string", "fixed"): lambda text: UUID(text).bytes,
         ("string", "bytes"): str.encode,
         ("bytes", "string"): bytes.decode,
-        ("double", "int"): _whole,
-        ("double", "long"): _whole,
+        ("double", "int"): _to_int_if_whole,
+        ("double", "long"): _to_int_if_whole,
     }
     return conversions.get((shape.avro, theirs.kind))
 
@@ -92,21 +92,21 @@ class _Rewriters:
         self._records: dict[tuple[Record, Type], Read] = {}
         self._misfits: dict[tuple[Record, Type], str] = {}
 
-    def of(self, shape: Shape, theirs: Type) -> Read:
+    def build_rewriter(self, shape: Shape, theirs: Type) -> Read:
         if not isinstance(shape, Choice):
-            return self._branch(shape, shape, theirs)
+            return self._branch_rewriter(shape, shape, theirs)
         parts, reasons = [], []
         for branch in shape.branches:
             try:
-                parts.append(self._branch(branch, shape, theirs))
+                parts.append(self._branch_rewriter(branch, shape, theirs))
             except ValueError as cause:
-                parts.append(refusing(str(cause)))
+                parts.append(failing_reader(str(cause)))
                 reasons += [] if branch.avro == "null" else [str(cause)]
         if len(reasons) == sum(branch.avro != "null" for branch in shape.branches):
             raise ValueError(reasons[0])
-        return indexed(parts, "branch")
+        return index_dispatch_reader(parts, "branch")
 
-    def _branch(self, branch: Branch, whole: Shape, theirs: Type) -> Read:
+    def _branch_rewriter(self, branch: Branch, whole: Shape, theirs: Type) -> Read:
         is_union = theirs.kind == "union"
         offered = theirs.inner if is_union else [theirs]
         fitting = [each for each in offered if self._readers.branch_for(each, whole) is branch]
@@ -114,35 +114,41 @@ class _Rewriters:
         if isinstance(branch, Record | Enum) and len(fitting) > 1:
             fitting = []  # the subject has this name in several namespaces
         fitting.sort(key=lambda each: each.kind != branch.avro)
-        tries = [(encoded("long", offered.index(each)), self._part(branch, each)) for each in fitting]
+        tries = [
+            (encode_primitive("long", offered.index(each)), self._non_union_rewriter(branch, each)) for each in fitting
+        ]
         if tries:
-            return _first_fit(tries) if is_union else tries[0][1]
-        names = " or ".join(str(each.properties.get("logicalType", each.label)) for each in offered)
+            return _first_fit_rewriter(tries) if is_union else tries[0][1]
+        names = " or ".join(str(each.properties.get("logicalType", each.branch_name)) for each in offered)
         is_named = isinstance(branch, Record | Enum) and any(each.name for each in offered)
         remedy = "; if the class is meant, give it that name as __avro_name__" if is_named else ""
         raise ValueError(f"{branch.kind.__name__} cannot be written as the subject's {names}{remedy}")
 
-    def _part(self, shape: Branch, theirs: Type) -> Read:
+    def _non_union_rewriter(self, shape: Branch, theirs: Type) -> Read:
         match shape:
             case Scalar():
-                return _written(converted(READERS[shape.avro], _conversion(shape, theirs)), theirs)
+                return _reencoding_reader(
+                    converting_reader(READERS[shape.avro], _scalar_converter(shape, theirs)), theirs
+                )
             case Enum():
-                return _written(converted(READERS["int"], list(shape.members).__getitem__), theirs)
+                return _reencoding_reader(converting_reader(READERS["int"], list(shape.members).__getitem__), theirs)
             case Array():
-                return converted(blocks(self.of(shape.item, theirs.inner[0])), encoded_block)
+                return converting_reader(array_reader(self.build_rewriter(shape.item, theirs.inner[0])), encode_block)
             case Map():
-                return converted(blocks(_entry(self.of(shape.item, theirs.inner[0]))), encoded_block)
+                return converting_reader(
+                    array_reader(_map_entry_rewriter(self.build_rewriter(shape.item, theirs.inner[0]))), encode_block
+                )
             case Record():
                 if (shape, theirs) not in self._records:
                     try:
-                        self._add_record(shape, theirs)
+                        self._add_record_rewriter(shape, theirs)
                     except ValueError as cause:
                         self._misfits[shape, theirs] = str(cause)
                 if (shape, theirs) in self._misfits:
                     raise ValueError(self._misfits[shape, theirs])
                 return self._records[shape, theirs]
 
-    def _add_record(self, shape: Record, theirs: Type) -> None:
+    def _add_record_rewriter(self, shape: Record, theirs: Type) -> None:
         fields: dict[str, tuple[str, Read]] = {}
         defaults: dict[str, bytes] = dict.fromkeys(theirs.fields, b"")
 
@@ -164,7 +170,7 @@ class _Rewriters:
             if name is None or name in fields:
                 raise ValueError(f"{place}: the subject has no field {field.name}")
             try:
-                fields[name] = place, self.of(field.shape, theirs.fields[name].type)
+                fields[name] = place, self.build_rewriter(field.shape, theirs.fields[name].type)
             except ValueError as cause:
                 raise ValueError(f"{place}: {cause}") from None
         for name, lacking in theirs.fields.items():
@@ -174,12 +180,12 @@ class _Rewriters:
                 defaults[name] = Writer().write(lacking.type, lacking.properties["default"], plain=True)
 
 
-def _written(read: Read, theirs: Type) -> Read:
+def _reencoding_reader(read: Read, theirs: Type) -> Read:
     """Writes the plain value that ``read`` gives. Without its logical type, the writer takes a value as it is."""
-    return converted(read, partial(Writer().write, replace(theirs, properties={})))
+    return converting_reader(read, partial(Writer().write, replace(theirs, properties={})))
 
 
-def _entry(rewrite: Read) -> Read:
+def _map_entry_rewriter(rewrite: Read) -> Read:
     def read(data: bytes, at: int) -> tuple[bytes, int]:
         after_key = READERS["bytes"](data, at)[1]
         item, end = rewrite(data, after_key)

@@ -7,7 +7,7 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
-from .avro_writer import encoder, to_plain
+from .avro_writer import build_encoder, logical_to_primitive_converter
 from .shapes import NO_DEFAULT, Array, Choice, Enum, Field, Map, Record, Scalar, Shape
 
 
@@ -28,7 +28,7 @@ def schema_of(shape: Shape, defined: set[str] | None = None) -> Any:
             return {"type": shape.avro, "logicalType": shape.logical, **digits} if shape.logical else shape.avro
         case Enum():
             default = {} if shape.default is None else {"default": shape.default}
-            return {"type": "enum", **_names(shape.avro), "symbols": list(shape.members), **default}
+            return {"type": "enum", **_name_and_namespace(shape.avro), "symbols": list(shape.members), **default}
         case Array():
             return {"type": "array", "items": schema_of(shape.item, defined)}
         case Map():
@@ -36,21 +36,21 @@ def schema_of(shape: Shape, defined: set[str] | None = None) -> Any:
         case Choice():
             return [schema_of(branch, defined) for branch in shape.branches]
         case Record():
-            fields = [_field(shape, field, defined) for field in shape.fields]
-            return {"type": "record", **_names(shape.avro), "fields": fields}
+            fields = [_field_schema(shape, field, defined) for field in shape.fields]
+            return {"type": "record", **_name_and_namespace(shape.avro), "fields": fields}
 
 
-def _names(full_name: str) -> dict[str, str]:
+def _name_and_namespace(full_name: str) -> dict[str, str]:
     namespace, _, name = full_name.rpartition(".")
     return {"name": name, "namespace": namespace} if namespace else {"name": name}
 
 
-def _field(record: Record, field: Field, defined: set[str]) -> dict[str, Any]:
+def _field_schema(record: Record, field: Field, defined: set[str]) -> dict[str, Any]:
     schema = {"name": field.name, "type": schema_of(field.shape, defined)}
     if field.default is not NO_DEFAULT:
         try:
-            encoder(field.shape)(field.default)
-            schema["default"] = _default(field.shape, field.default)
+            build_encoder(field.shape)(field.default)
+            schema["default"] = _default_as_json(field.shape, field.default)
         except (TypeError, ValueError) as cause:
             where = f"{record.kind.__name__}.{field.attribute}"
             raise ConfigError(f"the default of {where} does not fit the field's type: {cause}") from None
@@ -59,24 +59,32 @@ def _field(record: Record, field: Field, defined: set[str]) -> dict[str, Any]:
     return schema | ({"aliases": list(field.aliases)} if field.aliases else {})
 
 
-def _default(shape: Shape, value: Any) -> Any:
+def _default_as_json(shape: Shape, value: Any) -> Any:
     match shape:
         case Scalar():
-            plain: Any = to_plain(shape)(value) if shape.logical else str(value) if shape.is_text else value
+            plain: Any = (
+                logical_to_primitive_converter(shape)(value)
+                if shape.logical
+                else str(value)
+                if shape.is_text
+                else value
+            )
             if shape.avro == "double" and not math.isfinite(plain):
                 raise _UnsayableError
             return bytes(plain).decode("latin-1") if shape.avro == "bytes" else plain
         case Enum():
             return next(symbol for symbol, member in shape.members.items() if member is shape.kind(value))
         case Array():
-            items = [_default(shape.item, item) for item in value]
+            items = [_default_as_json(shape.item, item) for item in value]
             # The order of a set differs from run to run.
             return sorted(items, key=repr) if isinstance(value, set | frozenset) else items
         case Map():
-            return {key: _default(shape.item, item) for key, item in value.items()}
+            return {key: _default_as_json(shape.item, item) for key, item in value.items()}
         case Choice():
-            if shape.index_of(value) != 0:
+            if shape.branch_index_for(value) != 0:
                 raise _UnsayableError
-            return _default(shape.branches[0], value)
+            return _default_as_json(shape.branches[0], value)
         case Record():
-            return {field.name: _default(field.shape, getattr(value, field.attribute)) for field in shape.fields}
+            return {
+                field.name: _default_as_json(field.shape, getattr(value, field.attribute)) for field in shape.fields
+            }

@@ -14,16 +14,16 @@ from logeion.schemas.avro.binary import (
     write_doubles,
     write_long,
     write_string,
-    wrong_type,
+    wrong_type_error,
 )
-from logeion.schemas.avro.logical import FROM_TIME, Convert, from_decimal
+from logeion.schemas.avro.logical import FROM_TIME, Convert, decimal_to_bytes
 
 from .shapes import Array, Choice, Enum, Map, Record, Scalar, Shape
 
 
-def encoder(shape: Shape) -> Callable[[Any], bytes]:
+def build_encoder(shape: Shape) -> Callable[[Any], bytes]:
     """A function from an object to its bytes. It raises TypeError or ValueError, which name the field."""
-    write = _writer(shape, {})
+    write = _build_writer(shape, {})
 
     def encode(value: Any) -> bytes:
         out = bytearray()
@@ -36,30 +36,30 @@ def encoder(shape: Shape) -> Callable[[Any], bytes]:
     return encode
 
 
-def _writer(shape: Shape, records: dict[Record, Write]) -> Write:
+def _build_writer(shape: Shape, records: dict[Record, Write]) -> Write:
     match shape:
         case Scalar():
-            return _scalar(shape)
+            return _scalar_writer(shape)
         case Enum():
-            return _enum(shape)
+            return _enum_writer(shape)
         case Array():
-            return _array(_writer(shape.item, records))
+            return _array_writer(_build_writer(shape.item, records))
         case Map():
-            return _map(_writer(shape.item, records))
+            return _map_writer(_build_writer(shape.item, records))
         case Choice():
-            return _choice(shape, [_writer(branch, records) for branch in shape.branches])
+            return _union_writer(shape, [_build_writer(branch, records) for branch in shape.branches])
         case Record():
-            return records.get(shape) or _record(shape, records)
+            return records.get(shape) or _record_writer(shape, records)
 
 
-def to_plain(shape: Scalar) -> Convert:
+def logical_to_primitive_converter(shape: Scalar) -> Convert:
     """Converts a value of a logical type to its int, str or bytes. The function raises ValueError."""
     if shape.logical == "decimal":
-        return partial(from_decimal, shape.precision, shape.scale)
+        return partial(decimal_to_bytes, shape.precision, shape.scale)
     return str if shape.logical == "uuid" else FROM_TIME[shape.logical]
 
 
-def _scalar(shape: Scalar) -> Write:
+def _scalar_writer(shape: Scalar) -> Write:
     plain, kind = WRITERS[shape.avro], shape.kind
 
     def write_choice(out: bytearray, value: Any) -> None:
@@ -71,17 +71,17 @@ def _scalar(shape: Scalar) -> Write:
         return lambda out, value: plain(out, str(value) if isinstance(value, kind) else value)
     if not shape.logical:
         return write_choice if shape.choices else plain
-    convert = to_plain(shape)
+    convert = logical_to_primitive_converter(shape)
 
     def write_logical(out: bytearray, value: Any) -> None:
         if not isinstance(value, kind) or (kind is date and isinstance(value, datetime)):
-            raise wrong_type(kind.__name__, value)
+            raise wrong_type_error(kind.__name__, value)
         plain(out, convert(value))
 
     return write_logical
 
 
-def _enum(shape: Enum) -> Write:
+def _enum_writer(shape: Enum) -> Write:
     members = list(shape.members.values())
     numbers: dict[object, int] = {member: number for number, member in enumerate(members)}
 
@@ -92,10 +92,10 @@ def _enum(shape: Enum) -> Write:
     return write
 
 
-def _array(write_item: Write) -> Write:
+def _array_writer(write_item: Write) -> Write:
     def write(out: bytearray, items: Any) -> None:
         if not isinstance(items, (list, tuple, set, frozenset)):
-            raise wrong_type("a list", items)
+            raise wrong_type_error("a list", items)
         if items:
             write_long(out, len(items))
             if write_item is not write_double or not write_doubles(out, items):
@@ -106,10 +106,10 @@ def _array(write_item: Write) -> Write:
     return write
 
 
-def _map(write_item: Write) -> Write:
+def _map_writer(write_item: Write) -> Write:
     def write(out: bytearray, items: Any) -> None:
         if type(items) is not dict and not isinstance(items, Mapping):
-            raise wrong_type("a dict", items)
+            raise wrong_type_error("a dict", items)
         if items:
             write_long(out, len(items))
             for key, item in items.items():
@@ -120,26 +120,26 @@ def _map(write_item: Write) -> Write:
     return write
 
 
-def _choice(shape: Choice, writers: list[Write]) -> Write:
+def _union_writer(shape: Choice, writers: list[Write]) -> Write:
     numbers = {branch.kind: number for number, branch in enumerate(shape.branches)}
 
     def write(out: bytearray, value: Any) -> None:
         number = numbers.get(type(value))
-        if number is None and (number := shape.index_of(value)) is None:
-            raise wrong_type(" or ".join(kind.__name__ for kind in numbers), value)
+        if number is None and (number := shape.branch_index_for(value)) is None:
+            raise wrong_type_error(" or ".join(kind.__name__ for kind in numbers), value)
         write_long(out, number)
         writers[number](out, value)
 
     return write
 
 
-def _record(shape: Record, records: dict[Record, Write]) -> Write:
+def _record_writer(shape: Record, records: dict[Record, Write]) -> Write:
     kind = shape.kind
     fields: list[tuple[str, Write]] = []
 
     def write(out: bytearray, value: Any) -> None:
         if not isinstance(value, kind):
-            raise wrong_type(kind.__name__, value)
+            raise wrong_type_error(kind.__name__, value)
         for attribute, write_field in fields:
             try:
                 write_field(out, getattr(value, attribute))
@@ -148,5 +148,5 @@ def _record(shape: Record, records: dict[Record, Write]) -> Write:
                 raise error(f"{kind.__name__}.{attribute}: {cause}") from None
 
     records[shape] = write  # before the fields, which may contain this record
-    fields += [(field.attribute, _writer(field.shape, records)) for field in shape.fields]
+    fields += [(field.attribute, _build_writer(field.shape, records)) for field in shape.fields]
     return write

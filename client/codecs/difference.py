@@ -10,7 +10,7 @@ from decimal import Decimal
 from enum import Enum
 from typing import Any, NamedTuple, get_args, get_origin
 
-from .hints import branches, fields_of
+from .hints import field_type_hints, union_members
 
 _ABSENT = type("Absent", (), {"__repr__": lambda self: "nothing"})()
 # A step of the path, what was written there, what was read, and the hints that may apply.
@@ -24,14 +24,14 @@ class Difference(NamedTuple):
     written: Any
     read: Any
 
-    def described(self, root: str) -> str:
+    def format_message(self, root: str) -> str:
         """The place, both values and the repair."""
         short = reprlib.Repr()
         short.maxother = short.maxstring = 100
         written, read = short.repr(self.written), short.repr(self.read)
-        return f"{root}{self.path}: {written} would come back as {read}; {self._repair()}"
+        return f"{root}{self.path}: {written} would come back as {read}; {self._suggest_fix()}"
 
-    def _repair(self) -> str:
+    def _suggest_fix(self) -> str:
         ours, theirs = type(self.written), type(self.read)
         if isinstance(self.written, float) and self.read is None:
             return NOT_FINITE
@@ -47,7 +47,7 @@ class Difference(NamedTuple):
 NOT_FINITE = "JSON has no NaN or infinity: use None with `float | None`, or a topic with codec='msgpack' or 'avro'"
 
 
-def difference(written: Any, read: Any, hints: list[Any]) -> Difference | None:
+def find_difference(written: Any, read: Any, hints: list[Any]) -> Difference | None:
     """None if the values are equal. They may differ where ``hints`` state no type; without hints, nowhere.
 
     Beyond ``==``: NaN equals NaN, times with a zone are compared as instants, and objects by the fields they write.
@@ -58,15 +58,17 @@ def difference(written: Any, read: Any, hints: list[Any]) -> Difference | None:
     except (ValueError, TypeError, ArithmeticError, AttributeError):
         pass  # as for an array, a signalling NaN or an unset field; the parts decide
     if _is_numpy(written) and (not written.shape or _is_numpy(read)):
-        return difference(written.tolist(), read.tolist() if _is_numpy(read) else read, hints)
-    hints = [branch for hint in hints for branch in branches(hint)]
+        return find_difference(written.tolist(), read.tolist() if _is_numpy(read) else read, hints)
+    hints = [branch for hint in hints for branch in union_members(hint)]
     if (Any in hints and read is not _ABSENT) or _same_scalar(written, read):
         return None
-    parts = _parts(written, read, [hint for hint in hints if hint is not Any and _describes(hint, read)])
+    parts = _pair_up_parts(
+        written, read, [hint for hint in hints if hint is not Any and _hint_matches_value(hint, read)]
+    )
     if parts is None:
         return Difference("", written, read)
     for step, ours, theirs, inner in parts:
-        if (found := difference(ours, theirs, inner)) is not None:
+        if (found := find_difference(ours, theirs, inner)) is not None:
             return found._replace(path=step + found.path)
     return None
 
@@ -83,20 +85,20 @@ def _same_scalar(written: Any, read: Any) -> bool:
     return isinstance(read, float | Decimal) and isinstance(written, type(read)) and str(written) == str(read)
 
 
-def _describes(hint: Any, value: Any) -> bool:
+def _hint_matches_value(hint: Any, value: Any) -> bool:
     kind = get_origin(hint) or hint
     return isinstance(kind, type) and isinstance(value, dict if hasattr(kind, "__required_keys__") else kind)
 
 
-def _parts(written: Any, read: Any, hints: list[Any]) -> Iterable[Part] | None:
+def _pair_up_parts(written: Any, read: Any, hints: list[Any]) -> Iterable[Part] | None:
     """The pairs of parts; None if the values have no parts that belong together."""
     if isinstance(written, Mapping) and isinstance(read, Mapping):
-        return _entries(written, read, hints)
-    if _class_of(written) is not _class_of(read):
+        return _pair_up_entries(written, read, hints)
+    if _unparameterized_class(written) is not _unparameterized_class(read):
         return None
-    if (fields := fields_of(type(read))) is not None:
-        return _fields(written, read, fields, hints)
-    lacks_equality = _class_of(read).__eq__ is object.__eq__ and not isinstance(read, Enum)
+    if (fields := field_type_hints(type(read))) is not None:
+        return _pair_up_fields(written, read, fields, hints)
+    lacks_equality = _unparameterized_class(read).__eq__ is object.__eq__ and not isinstance(read, Enum)
     if lacks_equality and (state := object.__getstate__(written)) is not None:
         return [("", state, object.__getstate__(read), [])]  # a class without ``==``, with the user's serializer
     if not isinstance(read, list | tuple | deque | set | frozenset) or len(written) != len(read):
@@ -104,23 +106,23 @@ def _parts(written: Any, read: Any, hints: list[Any]) -> Iterable[Part] | None:
     if isinstance(read, set | frozenset):
         written, read = sorted(written - read, key=repr), sorted(read - written, key=repr)
     return (
-        (f"[{index}]", ours, theirs, [_argument(hint, index) for hint in hints])
+        (f"[{index}]", ours, theirs, [_type_argument(hint, index) for hint in hints])
         for index, (ours, theirs) in enumerate(zip(written, read, strict=True))
     )
 
 
-def _class_of(value: Any) -> Any:
+def _unparameterized_class(value: Any) -> Any:
     """pydantic makes a class for ``Page[int]``, whose objects equal those of ``Page``."""
     return getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
 
 
-def _argument(hint: Any, index: int) -> Any:
+def _type_argument(hint: Any, index: int) -> Any:
     arguments = [argument for argument in get_args(hint) if argument is not ...] or [Any]
     return arguments[min(index, len(arguments) - 1)]
 
 
-def _fields(written: Any, read: Any, names: Iterable[str], hints: list[Any]) -> Iterable[Part]:
-    declared = [fields_of(hint) or {} for hint in hints]
+def _pair_up_fields(written: Any, read: Any, names: Iterable[str], hints: list[Any]) -> Iterable[Part]:
+    declared = [field_type_hints(hint) or {} for hint in hints]
     described = getattr(type(read), "__pydantic_fields__", {})
     for name in names:
         ours, excluded = getattr(written, name, _ABSENT), getattr(described.get(name), "exclude_if", None)
@@ -132,9 +134,11 @@ def _fields(written: Any, read: Any, names: Iterable[str], hints: list[Any]) -> 
         yield f".{name}", extra.get(name, _ABSENT), extra_read.get(name, _ABSENT), untyped
 
 
-def _entries(written: Mapping[Any, Any], read: Mapping[Any, Any], hints: list[Any]) -> Iterable[Part] | None:
-    typed_dicts = [fields for hint in hints if (fields := fields_of(hint)) is not None]
-    keys, items = ([_argument(hint, index) for hint in hints if fields_of(hint) is None] for index in (0, 1))
+def _pair_up_entries(written: Mapping[Any, Any], read: Mapping[Any, Any], hints: list[Any]) -> Iterable[Part] | None:
+    typed_dicts = [fields for hint in hints if (fields := field_type_hints(hint)) is not None]
+    keys, items = (
+        [_type_argument(hint, index) for hint in hints if field_type_hints(hint) is None] for index in (0, 1)
+    )
     if len(written) != len(read):
         return () if Any in keys else None
     parts: list[Part] = []

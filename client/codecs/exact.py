@@ -9,9 +9,9 @@ import msgspec
 
 from logeion.wire.errors import ConfigError
 
-from .difference import NOT_FINITE, difference
-from .hints import branches, fields_of, named
-from .plain import Encode, Writer, plain_or
+from .difference import NOT_FINITE, find_difference
+from .hints import field_type_hints, format_type, union_members
+from .plain import Encode, Writer, build_fast_path_encoder
 
 _BOUNDS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length")
 
@@ -28,36 +28,40 @@ class Coding(NamedTuple):
     second: Encode | None = None
 
 
-def exact(kind: Any, coding: Coding, *, converts: bool) -> Encode:
+def build_round_trip_encoder(kind: Any, coding: Coding, *, converts: bool) -> Encode:
     """An encoder that raises TypeError for a value that would change. ``converts`` allows that in untyped places."""
     write, read, writer, second = coding
-    hints, name = [kind] if converts else [], named(kind)
+    hints, name = [kind] if converts else [], format_type(kind)
 
-    def fault(value: Any, data: bytes) -> str | None:
+    def find_round_trip_error(value: Any, data: bytes) -> str | None:
         try:
             back = read(data)
-            found = difference(value, back, hints) if writer else None
+            found = find_difference(value, back, hints) if writer else None
         except RecursionError:
             return f"the {type(value).__name__} is nested too deeply to be read again"
         except (ValueError, TypeError, msgspec.DecodeError) as cause:
             is_null = "`float`, got `null`" in str(cause) or "float_type, input_value=None" in str(cause)
             advice = f"; {NOT_FINITE}" if is_null and writer in ("json", "pydantic") else ""
             return f"the {type(value).__name__} does not fit the topic's type {name}: {cause}{advice}"
-        return None if found is None else found.described(name)
+        return None if found is None else found.format_message(name)
 
     # Avro's writer checks classes itself, and takes NumPy's numbers.
-    expected = object if writer == "avro" else _class_of(kind)
+    expected = object if writer == "avro" else _class_for_isinstance(kind)
 
-    def compared(value: Any) -> bytes:
+    def encode_and_verify(value: Any) -> bytes:
         if type(value) is not kind and not isinstance(value, expected):
             raise TypeError(f"the topic's type is {name}, not {type(value).__name__}")
         data = write(value)
-        reason = fault(value, data) if writer or not converts else None
-        if reason is None or (second is not None and fault(value, data := second(value)) is None):
+        reason = find_round_trip_error(value, data) if writer or not converts else None
+        if reason is None or (second is not None and find_round_trip_error(value, data := second(value)) is None):
             return data
         raise TypeError(reason)
 
-    return plain_or(compared, write, kind, writer, converts=converts) if writer else compared
+    return (
+        build_fast_path_encoder(encode_and_verify, write, kind, writer, converts=converts)
+        if writer
+        else encode_and_verify
+    )
 
 
 def check_unions(kind: Any) -> None:
@@ -65,7 +69,7 @@ def check_unions(kind: Any) -> None:
     hints = [kind]
     for hint in hints:
         notes: list[Any] = []
-        kinds = branches(hint, notes)
+        kinds = union_members(hint, notes)
         has_bound = any(getattr(note, name, None) is not None for note in notes for name in _BOUNDS)
         if (
             has_bound
@@ -76,10 +80,12 @@ def check_unions(kind: Any) -> None:
                 f"{hint}: msgspec cannot read a union of a fixed tuple and a type with bounds; use a NamedTuple"
             )
         for each in kinds:
-            hints += [inner for inner in (*get_args(each), *(fields_of(each) or {}).values()) if inner not in hints]
+            hints += [
+                inner for inner in (*get_args(each), *(field_type_hints(each) or {}).values()) if inner not in hints
+            ]
 
 
-def _class_of(kind: Any) -> Any:
+def _class_for_isinstance(kind: Any) -> Any:
     """What ``isinstance`` can check of a type. As in type checkers, an int is accepted as a float."""
     try:
         isinstance(None, kind)

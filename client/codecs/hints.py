@@ -13,55 +13,55 @@ import msgspec
 _WRAPPERS = (Annotated, typing.Final, typing.Required, typing.NotRequired)
 
 
-def named(hint: Any) -> str:
+def format_type(hint: Any) -> str:
     """A type as a message shows it."""
     return hint.__name__ if isinstance(hint, type) and not hasattr(hint, "__args__") else str(hint)
 
 
-def is_model(kind: Any) -> bool:
+def is_pydantic_model(kind: Any) -> bool:
     """Whether this is a subclass of pydantic's BaseModel."""
     return hasattr(kind, "model_validate_json") and hasattr(kind, "__pydantic_decorators__")
 
 
-def can_read_names() -> bool:
+def pydantic_supports_by_name() -> bool:
     """Whether pydantic can be told to take a field by its name in spite of an alias: from version 2.11 on."""
     import pydantic
 
     return "validate_by_name" in pydantic.ConfigDict.__annotations__
 
 
-def has_model(hint: Any) -> bool:
+def contains_pydantic_model(hint: Any) -> bool:
     """Whether this is a pydantic model, or a union or collection with one."""
-    return hasattr(hint, "model_validate_json") or any(map(has_model, get_args(hint)))
+    return hasattr(hint, "model_validate_json") or any(map(contains_pydantic_model, get_args(hint)))
 
 
-def branches(hint: Any, notes: list[Any] | None = None) -> list[Any]:
+def union_members(hint: Any, notes: list[Any] | None = None) -> list[Any]:
     """The types that a hint allows, without wrappers. ``notes`` collects the further arguments of ``Annotated``."""
     origin, arguments = get_origin(hint), get_args(hint)
     if origin in _WRAPPERS:
         if notes is not None:
             notes += arguments[1:]
-        return branches(arguments[0], notes)
+        return union_members(arguments[0], notes)
     if origin in (Union, UnionType):
-        return [branch for argument in arguments for branch in branches(argument, notes)]
+        return [branch for argument in arguments for branch in union_members(argument, notes)]
     if hasattr(hint, "__supertype__"):
-        return branches(hint.__supertype__, notes)
+        return union_members(hint.__supertype__, notes)
     if type(hint).__name__ == "TypeAliasType":
-        return branches(hint.__value__, notes)
+        return union_members(hint.__value__, notes)
     if isinstance(hint, TypeVar) and not hint.__constraints__:
-        return branches(hint.__bound__ or Any, notes)
+        return union_members(hint.__bound__ or Any, notes)
     return [NoneType if hint is None else Any if hint is object else hint]
 
 
-def fields_of(hint: Any) -> dict[str, Any] | None:
+def field_type_hints(hint: Any) -> dict[str, Any] | None:
     """The hints of the fields that a class writes, by attribute. None for a type without fields."""
     kind: Any = get_origin(hint) or hint
-    fields = _fields_of(kind) if isinstance(kind, type) else None
+    fields = _class_field_hints(kind) if isinstance(kind, type) else None
     given = dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False)) if fields else {}
-    return {name: _filled(inner, given) for name, inner in fields.items()} if fields and given else fields
+    return {name: _substitute_type_vars(inner, given) for name, inner in fields.items()} if fields and given else fields
 
 
-def _filled(hint: Any, given: dict[Any, Any]) -> Any:
+def _substitute_type_vars(hint: Any, given: dict[Any, Any]) -> Any:
     if isinstance(hint, TypeVar):
         return given.get(hint, hint)
     variables = getattr(hint, "__parameters__", ()) if get_origin(hint) else ()
@@ -69,9 +69,9 @@ def _filled(hint: Any, given: dict[Any, Any]) -> Any:
 
 
 @functools.lru_cache(1024)
-def _fields_of(kind: Any) -> dict[str, Any] | None:
+def _class_field_hints(kind: Any) -> dict[str, Any] | None:
     if hasattr(kind, "__pydantic_decorators__"):
-        described = kind.model_fields if is_model(kind) else kind.__pydantic_fields__
+        described = kind.model_fields if is_pydantic_model(kind) else kind.__pydantic_fields__
         return {name: field.rebuild_annotation() for name, field in described.items() if not field.exclude}
     if issubclass(kind, msgspec.Struct):
         names = list(kind.__struct_fields__)
@@ -92,6 +92,6 @@ def _fields_of(kind: Any) -> dict[str, Any] | None:
     inherited = {}
     for base in getattr(kind, "__orig_bases__", ()):
         if get_origin(base):
-            inherited.update(fields_of(base) or {})
+            inherited.update(field_type_hints(base) or {})
     own = getattr(kind, "__annotations__", ())
     return {name: inherited[name] if name in inherited and name not in own else hints.get(name, Any) for name in names}

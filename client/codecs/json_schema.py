@@ -11,9 +11,9 @@ import msgspec
 
 from logeion.wire.errors import ConfigError
 
-from . import Rewriter, SchemaCodec, SchemaDefinition, parsed
+from . import Rewriter, SchemaCodec, SchemaDefinition, parse_registry_schema
 from .exact import check_unions
-from .hints import has_model
+from .hints import contains_pydantic_model
 from .plain import Writer
 
 DIALECT = "https://json-schema.org/draft/2020-12/schema"
@@ -29,7 +29,7 @@ class JsonSchemaCodec(SchemaCodec):
         self._decode: Callable[[bytes], Any]
         dump: Callable[[Any], bytes]
         try:
-            if has_model(kind):
+            if contains_pydantic_model(kind):
                 import pydantic
 
                 adapter = pydantic.TypeAdapter(kind)
@@ -43,10 +43,10 @@ class JsonSchemaCodec(SchemaCodec):
         except (TypeError, NameError, RuntimeError) as cause:
             raise ConfigError(f"{kind!r} has no JSON Schema: {cause}") from cause
         self.source: SchemaDefinition = SchemaDefinition(
-            "JSON", json.dumps(_for_registry(schema), separators=(",", ":"))
+            "JSON", json.dumps(_normalize_for_registry(schema), separators=(",", ":"))
         )
         self.encode: Callable[[Any], bytes] = dump
-        self.writer: Writer | None = "pydantic" if has_model(kind) else "json"
+        self.writer: Writer | None = "pydantic" if contains_pydantic_model(kind) else "json"
 
     def decode(self, payload: bytes) -> Any:
         try:
@@ -54,17 +54,17 @@ class JsonSchemaCodec(SchemaCodec):
         except RecursionError:
             raise ValueError("the JSON is nested too deeply") from None
 
-    def decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
+    def build_decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
         return self.decode
 
-    def rewriter(self, subject: SchemaDefinition) -> Rewriter:
-        schema = parsed(subject)
+    def build_rewriter(self, subject: SchemaDefinition) -> Rewriter:
+        schema = parse_registry_schema(subject)
 
-        def checked(payload: bytes) -> bytes:
+        def validate_payload(payload: bytes) -> bytes:
             schema.check(payload)
             return payload
 
-        return Rewriter(checked)
+        return Rewriter(validate_payload)
 
 
 def _check_aliases(written: dict[str, Any], read: dict[str, Any]) -> None:
@@ -79,7 +79,7 @@ def _check_aliases(written: dict[str, Any], read: dict[str, Any]) -> None:
                 raise TypeError(f"{ours.get('title')} writes {name!r}, but does not read it; use one alias for both")
 
 
-def _for_registry(schema: dict[str, Any]) -> dict[str, Any]:
+def _normalize_for_registry(schema: dict[str, Any]) -> dict[str, Any]:
     """The schema with its class at the top, and with closed objects.
 
     A class writes only its own fields. A registry lets a later version add a field only if the schema says so.

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from .exact import Coding
-from .hints import can_read_names, is_model
+from .hints import is_pydantic_model, pydantic_supports_by_name
 
 
 def model_coding(kind: Any, *, is_key: bool) -> Coding:
@@ -15,33 +15,33 @@ def model_coding(kind: Any, *, is_key: bool) -> Coding:
 
     A key is always the model's default JSON, because its bytes choose its partition and its row.
     """
-    if hasattr(kind, "model_validate_json") and _has_own_json(kind):
+    if hasattr(kind, "model_validate_json") and _overrides_json_methods(kind):
         return Coding(lambda value: value.model_dump_json().encode(), kind.model_validate_json, None)
     import pydantic
 
     adapter = pydantic.TypeAdapter(kind)
     # A class that names a later class has no schema yet. pydantic builds it at its first use.
     is_built = isinstance(adapter.core_schema, dict)
-    fields = list(_names(adapter.core_schema, {})) if is_built else []
+    fields = list(_field_names_and_aliases(adapter.core_schema, {})) if is_built else []
     write: Any = adapter.serializer.to_json if is_built else adapter.dump_json
     read: Any = adapter.validator.validate_json if is_built else adapter.validate_json
-    if not is_built and is_model(kind):
-        write, read = _default_json, kind.model_validate_json
+    if not is_built and is_pydantic_model(kind):
+        write, read = _dump_model_json, kind.model_validate_json
     own_read = read
     lacks_names = any(name not in taken for name, _, taken in fields)
-    if (lacks_names or not is_built) and can_read_names():
+    if (lacks_names or not is_built) and pydantic_supports_by_name():
         read = partial(read, by_name=True)
     if is_key:
-        return Coding(_default_json if is_model(kind) else write, read, "pydantic")
+        return Coding(_dump_model_json if is_pydantic_model(kind) else write, read, "pydantic")
     if lacks_names and all(alias in taken for _, alias, taken in fields):
-        write, read = partial(write, by_alias=True), partial(_either, read, own_read)
-    elif not can_read_names():
+        write, read = partial(write, by_alias=True), partial(_decode_with_fallback, read, own_read)
+    elif not pydantic_supports_by_name():
         write = partial(write, by_alias=False)  # before pydantic 2.11, the serializer's default is not the model's
     # That form leaves out computed fields, and keeps ``Json[…]`` as text.
     return Coding(write, read, "pydantic", partial(write, round_trip=True))
 
 
-def _either(with_names: Callable[[bytes], Any], own: Callable[[bytes], Any], data: bytes) -> Any:
+def _decode_with_fallback(with_names: Callable[[bytes], Any], own: Callable[[bytes], Any], data: bytes) -> Any:
     """What the class itself reads stays readable, even if it has something else under a field's name."""
     try:
         return with_names(data)
@@ -49,21 +49,21 @@ def _either(with_names: Callable[[bytes], Any], own: Callable[[bytes], Any], dat
         return own(data)
 
 
-def _default_json(value: Any, **options: Any) -> bytes:
+def _dump_model_json(value: Any, **options: Any) -> bytes:
     text: str = value.model_dump_json(**options)
     return text.encode()
 
 
-def _has_own_json(kind: Any) -> bool:
+def _overrides_json_methods(kind: Any) -> bool:
     methods = (getattr(kind, name, None) for name in ("model_dump_json", "model_validate_json"))
     return any(getattr(method, "__module__", "") != "pydantic.main" for method in methods)
 
 
-def _names(schema: Any, config: dict[str, Any]) -> Iterator[tuple[str, str, list[Any]]]:
+def _field_names_and_aliases(schema: Any, config: dict[str, Any]) -> Iterator[tuple[str, str, list[Any]]]:
     """For each field in a core schema: its name, the alias that it writes, and the names that its class reads."""
     if isinstance(schema, list | tuple):
         for part in schema:
-            yield from _names(part, config)
+            yield from _field_names_and_aliases(part, config)
     if not isinstance(schema, dict):
         return
     if schema.get("type") in ("model", "dataclass", "typed-dict"):
@@ -77,8 +77,10 @@ def _names(schema: Any, config: dict[str, Any]) -> Iterator[tuple[str, str, list
             if config.get("validate_by_name") or config.get("populate_by_name"):
                 taken.append(name)
             yield name, field.get("serialization_alias", name), taken
-            yield from _names(field["schema"], config)
+            yield from _field_names_and_aliases(field["schema"], config)
     elif schema.get("type") == "tagged-union":  # its keys are the user's tags
-        yield from _names(list(schema["choices"].values()), config)
+        yield from _field_names_and_aliases(list(schema["choices"].values()), config)
     else:
-        yield from _names([part for key, part in schema.items() if key not in ("default", "metadata")], config)
+        yield from _field_names_and_aliases(
+            [part for key, part in schema.items() if key not in ("default", "metadata")], config
+        )

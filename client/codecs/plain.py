@@ -23,7 +23,7 @@ from uuid import UUID
 
 import msgspec
 
-from .hints import branches, can_read_names, fields_of, is_model
+from .hints import field_type_hints, is_pydantic_model, pydantic_supports_by_name, union_members
 
 Encode = Callable[[Any], bytes]
 # What writes the bytes: msgspec in one of its two formats, pydantic's JSON, or our own Avro.
@@ -83,28 +83,28 @@ _HARMLESS_CONFIG = {
 _DEPTH_MAX = 16
 
 
-def plain_or(otherwise: Encode, write: Encode, hint: Any, writer: Writer, *, converts: bool) -> Encode:
+def build_fast_path_encoder(otherwise: Encode, write: Encode, hint: Any, writer: Writer, *, converts: bool) -> Encode:
     """An encoder that calls ``write`` for plain values. ``converts``: any value is plain where no type is stated."""
     tests = _Tests(writer, converts)
-    source = _ENCODER.format(test=tests.of(hint, "value"))
+    source = _ENCODER.format(test=tests.build_test_expression(hint, "value"))
     names = tests.names | {"write": write, "otherwise": otherwise}
-    exec(_compiled("\n".join([*tests.functions, source])), names)
+    exec(_compile_source("\n".join([*tests.functions, source])), names)
     encode: Encode = names["encode"]
     return encode
 
 
 @functools.lru_cache(256)
-def _compiled(source: str) -> CodeType:
+def _compile_source(source: str) -> CodeType:
     return compile(source, "<logeion: test for plain values>", "exec")
 
 
-def _has_usual_zone(moment: datetime) -> bool:
+def _has_json_safe_timezone(moment: datetime) -> bool:
     """JSON holds only whole minutes of an offset. In the first and the last year, UTC may be out of range."""
     offset = moment.utcoffset()
     return offset is None or (not offset.seconds % 60 and not offset.microseconds and 1 < moment.year < 9999)
 
 
-def _values_of(entries: dict[Any, Any]) -> list[Any]:
+def _values_of_str_keyed_dict(entries: dict[Any, Any]) -> list[Any]:
     """The values of a dict. Raises TypeError unless each key is a str."""
     # A dict's referents are its values and its keys. CPython leaves the keys out if it knows that each is a str.
     if len(referents := gc.get_referents(entries)) == len(entries):
@@ -117,7 +117,9 @@ class _Tests:
     """Makes expressions, and collects the functions and objects that they name."""
 
     def __init__(self, writer: Writer, converts: bool) -> None:
-        self.names: dict[str, Any] = {kind.__name__: kind for kind in (*_SCALARS, type, _has_usual_zone, _values_of)}
+        self.names: dict[str, Any] = {
+            kind.__name__: kind for kind in (*_SCALARS, type, _has_json_safe_timezone, _values_of_str_keyed_dict)
+        }
         self.names |= {"UTC": UTC, "convert": msgspec.convert, "ValidationError": msgspec.ValidationError, **_LISTS}
         self.functions: list[str] = []
         self._writer = writer
@@ -125,37 +127,37 @@ class _Tests:
         self._open: list[Any] = []
         self._left = 2000  # parts; classes that refer to each other can have very many paths
 
-    def _name(self, thing: object) -> str:
+    def _bind_name(self, thing: object) -> str:
         self.names[name := f"_{len(self.names)}"] = thing
         return name
 
-    def of(self, hint: Any, value: str) -> str:
+    def build_test_expression(self, hint: Any, value: str) -> str:
         """The test of the expression ``value``, whose type is ``hint``."""
         notes: list[Any] = []
-        kinds = sorted(branches(hint, notes), key=lambda kind: kind is not NoneType)
+        kinds = sorted(union_members(hint, notes), key=lambda kind: kind is not NoneType)
         self._left -= 1
         if self._left < 0 or len(self._open) > _DEPTH_MAX:
             return "False"
-        test = self._union(kinds, value)
-        bounds = [bound for note in notes for bound in self._bounds(note, kinds, value)]
+        test = self._union_test(kinds, value)
+        bounds = [bound for note in notes for bound in self._constraint_tests(note, kinds, value)]
         if not bounds or "False" in bounds:
             return "False" if bounds else test
         return f"{test} and ({value} is None or {' and '.join(bounds)})"
 
-    def _union(self, kinds: list[Any], value: str) -> str:
+    def _union_test(self, kinds: list[Any], value: str) -> str:
         if self._writer == "avro" and all(kind in (NoneType, bool, int, str) for kind in kinds):
             return "True"  # this writer refuses all else
-        if not self._are_distinct([kind for kind in kinds if kind is not NoneType]):
+        if not self._are_branches_distinct([kind for kind in kinds if kind is not NoneType]):
             return f"{value} is None" if NoneType in kinds else "False"
         tests = []
         for kind in kinds:
             is_recursive = kind in self._open
             self._open.append(kind)
-            tests.append("False" if is_recursive else self._branch(kind, value))
+            tests.append("False" if is_recursive else self._single_type_test(kind, value))
             self._open.pop()
         return tests[0] if len(tests) == 1 else f"({' or '.join(tests)})"
 
-    def _bounds(self, note: Any, kinds: list[Any], value: str) -> Iterator[str]:
+    def _constraint_tests(self, note: Any, kinds: list[Any], value: str) -> Iterator[str]:
         """The tests for an argument of ``Annotated``."""
         if isinstance(note, msgspec.Meta):
             names = [] if self._writer == "avro" else [*_BOUNDS, "multiple_of", "pattern", "tz"]
@@ -169,25 +171,25 @@ class _Tests:
             test, exact_for = _BOUNDS.get(name, ("", set()))
             if (limit := getattr(note, name)) is not None or not isinstance(note, msgspec.Meta):
                 is_exact = classes <= exact_for and type(limit) in (int, float) and abs(limit) <= 2**53
-                yield test.format(value, self._name(limit)) if is_exact else "False"
+                yield test.format(value, self._bind_name(limit)) if is_exact else "False"
 
-    def _are_distinct(self, kinds: list[Any]) -> bool:
+    def _are_branches_distinct(self, kinds: list[Any]) -> bool:
         """Whether a reader is sure to choose the writer's branch. msgspec demands tags of Structs in a union."""
         return (
             len(kinds) < 2
             or all(kind in _OF_JSON for kind in kinds)
             or (self._writer != "pydantic" and all(hasattr(kind, "__struct_fields__") for kind in kinds))
-            or (self._writer == "avro" and all(fields_of(kind) for kind in kinds))
+            or (self._writer == "avro" and all(field_type_hints(kind) for kind in kinds))
         )
 
-    def _branch(self, hint: Any, value: str) -> str:
+    def _single_type_test(self, hint: Any, value: str) -> str:
         kind, arguments = get_origin(hint) or hint, get_args(hint)
         if kind is Any:
-            return "True" if self._converts else self.of(str | int | float | bool | None, value)
+            return "True" if self._converts else self.build_test_expression(str | int | float | bool | None, value)
         if kind is Literal:
             first = type(arguments[0])
-            choices = self._name({choice for choice in arguments if first in (str, int) and type(choice) is first})
-            return f"type({value}) is {self._name(first)} and {value} in {choices}"
+            choices = self._bind_name({choice for choice in arguments if first in (str, int) and type(choice) is first})
+            return f"type({value}) is {self._bind_name(first)} and {value} in {choices}"
         if not isinstance(kind, type):
             return "False"
         if kind in _SCALARS:
@@ -196,59 +198,64 @@ class _Tests:
             is_plain = not issubclass(kind, enum.Flag) and {type(member.value) for member in kind} in ({str}, {int})
             parts = [str(is_plain and not hasattr(kind, "__get_pydantic_core_schema__"))]
         elif kind in (dict, abc.Mapping):
-            kind, parts = dict, [self._entries(value, *(arguments or (Any, Any)))]
+            kind, parts = dict, [self._dict_entries_test(value, *(arguments or (Any, Any)))]
         elif kind is tuple and hint is not tuple and ... not in arguments:
             parts = [f"len({value}) == {len(arguments)}"]
-            parts += [self.of(item, f"{value}[{index}]") for index, item in enumerate(arguments)]
+            parts += [self.build_test_expression(item, f"{value}[{index}]") for index, item in enumerate(arguments)]
         elif kind in _COLLECTIONS:
-            item = self.of(arguments[0] if arguments else Any, "item")
+            item = self.build_test_expression(arguments[0] if arguments else Any, "item")
             # An untyped item of a set may come back as a list, which no set holds.
             is_unsure = kind in (set, frozenset) and "True" in item and self._writer != "avro"
             kind = _COLLECTIONS[kind]
-            parts = [self._each(value, "False" if is_unsure else item, is_list=kind is list)]
+            parts = [self._all_items_test(value, "False" if is_unsure else item, is_list=kind is list)]
         else:
-            parts = self._fields(hint, kind, value)
-        return " and ".join([f"type({value}) is {self._name(kind)}", *parts])
+            parts = self._field_tests(hint, kind, value)
+        return " and ".join([f"type({value}) is {self._bind_name(kind)}", *parts])
 
-    def _entries(self, value: str, key: Any, item: Any) -> str:
+    def _dict_entries_test(self, value: str, key: Any, item: Any) -> str:
         if key is Any and not self._converts:
             key = str
-        of_item = self.of(item, "item")
+        of_item = self.build_test_expression(item, "item")
         if key is str and self._writer == "pydantic":
             of_keys = f"''.join({value}).isprintable()"  # pydantic replaces a surrogate in a key
         elif key is str and self._writer != "avro":
             values = f"_values_of({value})"
-            return f"{values} is not None" if of_item == "True" else self._each(values, of_item, is_list=True)
+            return f"{values} is not None" if of_item == "True" else self._all_items_test(values, of_item, is_list=True)
         elif key in (Any, str, int, UUID, date) or (isinstance(key, enum.EnumType) and issubclass(key, str)):
-            of_keys = self._each(value, self.of(key, "item"))
+            of_keys = self._all_items_test(value, self.build_test_expression(key, "item"))
         else:
             of_keys = f"not {value}"
-        return f"{of_keys} and {self._each(f'{value}.values()', of_item)}"
+        return f"{of_keys} and {self._all_items_test(f'{value}.values()', of_item)}"
 
-    def _each(self, value: str, test: str, *, is_list: bool = False) -> str:
+    def _all_items_test(self, value: str, test: str, *, is_list: bool = False) -> str:
         if test == "True":
             return "True"
         if test in _AT_ONCE:
             return _AT_ONCE[test].format(value if is_list else f"[*{value}]")
-        name = self._name(None)
+        name = self._bind_name(None)
         # As defaults, the names are local variables, which saves a fifth of the loop's time.
         used = sorted(self.names.keys() & re.findall(r"\w+", test))
         constants = ", ".join(f"{each}={each}" for each in used)
         self.functions.append(_LOOP.format(name=name, constants=constants, test=test))
         return f"{name}({value})"
 
-    def _fields(self, hint: Any, kind: Any, value: str) -> list[str]:
-        if is_model(kind):
+    def _field_tests(self, hint: Any, kind: Any, value: str) -> list[str]:
+        if is_pydantic_model(kind):
             if self._writer not in ("pydantic", "avro") or not _is_plain_model(kind):
                 return ["False"]
             # The attribute of a deprecated field warns. ``model_validate`` can allow extra fields for one object.
-            tests = [self.of(inner, f"{value}.__dict__[{name!r}]") for name, inner in (fields_of(hint) or {}).items()]
+            tests = [
+                self.build_test_expression(inner, f"{value}.__dict__[{name!r}]")
+                for name, inner in (field_type_hints(hint) or {}).items()
+            ]
             return [f"not {value}.__pydantic_extra__", *tests]
-        if self._writer == "pydantic" or any(map(is_model, self._open)) or not _is_plain_class(kind):
+        if self._writer == "pydantic" or any(map(is_pydantic_model, self._open)) or not _is_plain_class(kind):
             return ["False"]
         return [
-            self.of(inner, f"{value}.{name}") if name.isidentifier() and not keyword.iskeyword(name) else "False"
-            for name, inner in (fields_of(hint) or {}).items()
+            self.build_test_expression(inner, f"{value}.{name}")
+            if name.isidentifier() and not keyword.iskeyword(name)
+            else "False"
+            for name, inner in (field_type_hints(hint) or {}).items()
         ]
 
 
@@ -285,7 +292,7 @@ def _is_plain_model(kind: Any) -> bool:
         and config.keys() <= _HARMLESS_CONFIG
         and config.get("extra") != "allow"
         and config.get("validate_by_alias", True)
-        and (len(names) == len(fields) or can_read_names())
+        and (len(names) == len(fields) or pydantic_supports_by_name())
         and not (kind.__pydantic_custom_init__ or kind.__pydantic_post_init__ or kind.__pydantic_root_model__)
         and not any(getattr(decorators, field.name) for field in dataclasses.fields(decorators))
         and kind.__get_pydantic_core_schema__.__module__.startswith("pydantic.")

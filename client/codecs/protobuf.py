@@ -11,7 +11,12 @@ from google.protobuf import descriptor_pb2, message
 
 from logeion.schemas.framing import Framed
 from logeion.schemas.protobuf.built_in import is_built_in
-from logeion.schemas.protobuf.positions import doubt_of, meanings, paths_of, written_paths
+from logeion.schemas.protobuf.positions import (
+    candidate_messages_by_path,
+    format_ambiguity_warning,
+    index_paths_for_writing,
+    message_names_by_path,
+)
 from logeion.wire.errors import ConfigError
 
 from . import Rewriter, SchemaCodec, SchemaDefinition
@@ -34,8 +39,8 @@ class ProtobufCodec(SchemaCodec):
             )
         self._name: str = self._kind.DESCRIPTOR.full_name
         file = self._kind.DESCRIPTOR.file
-        self.source: SchemaDefinition = _source(file, {})
-        paths = paths_of(descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb))
+        self.source: SchemaDefinition = _source_from_descriptor(file, {})
+        paths = message_names_by_path(descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb))
         self.indexes: Sequence[int] | None = next(path for path, name in paths.items() if name == self._name)
         level = {self._kind.DESCRIPTOR}
         for _ in range(_DEPTH_READ):
@@ -62,34 +67,39 @@ class ProtobufCodec(SchemaCodec):
         except message.DecodeError as cause:
             raise ValueError(str(cause)) from None
 
-    def decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
+    def build_decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
         try:
             file = descriptor_pb2.FileDescriptorProto.FromString(b64decode(writer.text, validate=True))
         except (ValueError, message.DecodeError):
             file = None  # this registry gives only the text of a file, which would need a compiler
         # Only our registry vouches that writers who count the messages in a file's text get the same positions.
-        known = {} if file is None else meanings(file, file.name)
+        known = {} if file is None else candidate_messages_by_path(file, file.name)
         unwarned = {path for path, names in known.items() if len(names) > 1}
 
         def decode(rest: bytes) -> Any:
-            payload, indexes = Framed(0, rest).payload("PROTOBUF", known)
+            payload, indexes = Framed(0, rest).payload_and_indexes("PROTOBUF", known)
             if known and self._name not in (names := known.get(indexes, ["an unknown message"])):
                 raise ValueError(f"the record holds {names[0]}, not {self._name}")
             if indexes in unwarned:
                 unwarned.discard(indexes)
-                log.warning("%s", doubt_of(known[indexes], self._name))
+                log.warning("%s", format_ambiguity_warning(known[indexes], self._name))
             return self.decode(payload)
 
         return decode
 
-    def rewriter(self, subject: SchemaDefinition) -> Rewriter:
-        files = _files(subject)
+    def build_rewriter(self, subject: SchemaDefinition) -> Rewriter:
+        files = _file_descriptors(subject)
         indexes = next(
-            (path for path, name in written_paths(files[0], files[0].name).items() if name == self._name), None
+            (path for path, name in index_paths_for_writing(files[0], files[0].name).items() if name == self._name),
+            None,
         )
         if indexes is None:
             raise ValueError(f"the subject has no message {self._name}")
-        ours, theirs, used = _members(_files(self.source)), _members(files), [f".{self._name}"]
+        ours, theirs, used = (
+            _members_by_type_name(_file_descriptors(self.source)),
+            _members_by_type_name(files),
+            [f".{self._name}"],
+        )
         for name in used:
             for member in ours.get(name, ()):  # Google's own files are not among the imports
                 if member not in theirs.get(name, ()):
@@ -109,7 +119,7 @@ class _Member(NamedTuple):
     label: int = 0
 
 
-def _files(source: SchemaDefinition) -> list[Any]:
+def _file_descriptors(source: SchemaDefinition) -> list[Any]:
     """The descriptors of a file and of all that it imports. Raises ValueError."""
     sources, names = [source], set[str]()
     for each in sources:
@@ -121,7 +131,7 @@ def _files(source: SchemaDefinition) -> list[Any]:
         raise ValueError("the registry gives no descriptor of the file, as ?format=serialized asks") from None
 
 
-def _members(files: list[Any]) -> dict[str, list[_Member]]:
+def _members_by_type_name(files: list[Any]) -> dict[str, list[_Member]]:
     """The members of each message and enum, by the name under which a field refers to it."""
     found = {}
     levels = [(f".{file.package}".rstrip("."), file.message_type, file.enum_type) for file in files]
@@ -135,8 +145,12 @@ def _members(files: list[Any]) -> dict[str, list[_Member]]:
     return found
 
 
-def _source(file: Any, known: dict[str, SchemaDefinition]) -> SchemaDefinition:
+def _source_from_descriptor(file: Any, known: dict[str, SchemaDefinition]) -> SchemaDefinition:
     if file.name not in known:
-        imports = [(each.name, _source(each, known)) for each in file.dependencies if not is_built_in(each.name)]
+        imports = [
+            (each.name, _source_from_descriptor(each, known))
+            for each in file.dependencies
+            if not is_built_in(each.name)
+        ]
         known[file.name] = SchemaDefinition("PROTOBUF", b64encode(file.serialized_pb).decode(), tuple(imports))
     return known[file.name]

@@ -29,8 +29,8 @@ class Subscription(NamedTuple):
 def encode_subscription(subscription: Subscription) -> bytes:
     """The subscription as bytes, in version 3 of the format."""
     topics = sorted(subscription.topics)
-    pieces = [struct.pack(">hi", 3, len(topics)), *(_text(name) for name in topics), struct.pack(">i", -1)]
-    pieces += [_partitions(subscription.owned), struct.pack(">ih", subscription.generation, -1)]
+    pieces = [struct.pack(">hi", 3, len(topics)), *(_encode_string(name) for name in topics), struct.pack(">i", -1)]
+    pieces += [_encode_partitions(subscription.owned), struct.pack(">ih", subscription.generation, -1)]
     return b"".join(pieces)
 
 
@@ -38,16 +38,16 @@ def decode_subscription(data: bytes, instance_id: str | None = None) -> Subscrip
     """The subscription in these bytes. Raises WireError."""
     reader = _Reader(data)
     version = reader.int16()
-    topics = tuple(reader.text() for _ in range(reader.count()))
+    topics = tuple(reader.read_string() for _ in range(reader.read_array_length()))
     reader.skip_bytes()
-    owned = tuple(reader.partitions()) if version >= 1 else ()
+    owned = tuple(reader.read_partitions()) if version >= 1 else ()
     generation = reader.int32() if version >= 2 else -1
     return Subscription(topics, owned, generation, instance_id)
 
 
 def encode_assignment(partitions: Iterable[TopicPartition]) -> bytes:
     """The assignment as bytes, in version 0 of the format, which every client reads."""
-    return struct.pack(">h", 0) + _partitions(partitions) + struct.pack(">i", -1)
+    return struct.pack(">h", 0) + _encode_partitions(partitions) + struct.pack(">i", -1)
 
 
 def decode_assignment(data: bytes) -> list[TopicPartition]:
@@ -56,14 +56,14 @@ def decode_assignment(data: bytes) -> list[TopicPartition]:
         return []
     reader = _Reader(data)
     reader.int16()
-    return sorted(reader.partitions())
+    return sorted(reader.read_partitions())
 
 
 def range_assign(members: Mapping[str, Subscription], counts: Mapping[str, int]) -> Assignment:
     """Kafka's "range": each member gets consecutive partitions of each topic; the first members may get one more."""
     given: Assignment = {member: [] for member in members}
     for topic in sorted({name for member in members.values() for name in member.topics}):
-        readers = [member for member in _in_order(members) if topic in members[member].topics]
+        readers = [member for member in _sorted_member_ids(members) if topic in members[member].topics]
         each, more = divmod(counts.get(topic, 0), len(readers))
         at = 0
         for number, member in enumerate(readers):
@@ -75,7 +75,7 @@ def range_assign(members: Mapping[str, Subscription], counts: Mapping[str, int])
 
 def sticky_assign(members: Mapping[str, Subscription], counts: Mapping[str, int]) -> Assignment:
     """The most even assignment that the subscriptions allow, with as few moves as possible."""
-    order = _in_order(members)
+    order = _sorted_member_ids(members)
     wanted = {member: set(members[member].topics) for member in members}
     all_partitions = [
         TopicPartition(topic, index)
@@ -128,23 +128,23 @@ def cooperative_assign(members: Mapping[str, Subscription], counts: Mapping[str,
 ASSIGNORS = {"range": range_assign, "cooperative-sticky": cooperative_assign}
 
 
-def _in_order(members: Mapping[str, Subscription]) -> Sequence[str]:
+def _sorted_member_ids(members: Mapping[str, Subscription]) -> Sequence[str]:
     """The members in order: static ones first, by instance id, so that a member's restart changes nothing."""
     return sorted(members, key=lambda name: (members[name].instance_id is None, members[name].instance_id or name))
 
 
-def _text(text: str) -> bytes:
+def _encode_string(text: str) -> bytes:
     data = text.encode()
     return struct.pack(">h", len(data)) + data
 
 
-def _partitions(partitions: Iterable[TopicPartition]) -> bytes:
+def _encode_partitions(partitions: Iterable[TopicPartition]) -> bytes:
     topics: dict[str, list[int]] = {}
     for topic, index in partitions:
         topics.setdefault(topic, []).append(index)
     pieces = [struct.pack(">i", len(topics))]
     for topic, indexes in topics.items():
-        pieces += [_text(topic), struct.pack(f">i{len(indexes)}i", len(indexes), *indexes)]
+        pieces += [_encode_string(topic), struct.pack(f">i{len(indexes)}i", len(indexes), *indexes)]
     return b"".join(pieces)
 
 
@@ -155,7 +155,7 @@ class _Reader:
         self._data = data
         self._at = 0
 
-    def _take(self, layout: str) -> int:
+    def _unpack_int(self, layout: str) -> int:
         try:
             (value,) = struct.unpack_from(layout, self._data, self._at)
         except struct.error:
@@ -164,18 +164,18 @@ class _Reader:
         return int(value)
 
     def int16(self) -> int:
-        return self._take(">h")
+        return self._unpack_int(">h")
 
     def int32(self) -> int:
-        return self._take(">i")
+        return self._unpack_int(">i")
 
-    def count(self) -> int:
+    def read_array_length(self) -> int:
         count = self.int32()
         if not 0 <= count <= min(COUNT_MAX, len(self._data) - self._at):
             raise WireError(f"a group member's subscription or assignment claims {count} entries")
         return count
 
-    def text(self) -> str:
+    def read_string(self) -> str:
         size = self.int16()
         data = self._data[self._at : self._at + max(size, 0)]
         if size < 0 or len(data) < size:
@@ -192,9 +192,9 @@ class _Reader:
             raise WireError("a group member's subscription or assignment ends too early")
         self._at += max(size, 0)
 
-    def partitions(self) -> list[TopicPartition]:
+    def read_partitions(self) -> list[TopicPartition]:
         found = []
-        for _ in range(self.count()):
-            topic = self.text()
-            found += [TopicPartition(topic, self.int32()) for _ in range(self.count())]
+        for _ in range(self.read_array_length()):
+            topic = self.read_string()
+            found += [TopicPartition(topic, self.int32()) for _ in range(self.read_array_length())]
         return found

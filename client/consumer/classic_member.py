@@ -15,7 +15,7 @@ from logeion.wire.errors import KafkaError, TopicAuthorizationFailedError, for_c
 
 from .. import clock
 from ..net.cluster import Cluster
-from ..permissions import name_permission
+from ..permissions import add_missing_permission
 from ..positions import TopicPartition
 from . import starts
 from .assignors import decode_assignment
@@ -23,7 +23,7 @@ from .classic_membership import ClassicMembership
 from .consumer import Consumer
 from .life import Event
 from .member import Member
-from .tasks import result_of
+from .tasks import await_shielded
 
 JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP, DESCRIBE_GROUPS = 11, 12, 13, 14, 15
 
@@ -41,104 +41,115 @@ class ClassicMember(Member):
         self._news = False
         self._may_inherit = membership.cooperative and membership.instance_id is not None
 
-    async def _round(self) -> None:
+    async def _run_membership_round(self) -> None:
         member = self._membership
         if not member.stable:  # after an error that left the membership intact there is no need to join
-            await self._give_up(member.to_revoke())
-            self.on(Event.JOIN)
-            await result_of(self._begin_join())
+            await self._revoke_partitions(member.partitions_to_revoke())
+            self.on_event(Event.JOIN)
+            await await_shielded(self._begin_join())
             self._news = True
-        surplus = self._surplus()
-        await self._give_up(surplus)
-        await self._settle()
-        self.life.controls.settled(self._consumer.assignment)
+        surplus = self._partitions_no_longer_owned()
+        await self._revoke_partitions(surplus)
+        await self._start_new_partitions()
+        self.life.controls.on_assignment_complete(self._consumer.assignment)
         # Joining again tells the group which partitions were released.
-        if (surplus and member.cooperative) or (self._may_inherit and await self._inherited_half_a_rebalance()):
-            member.rejoin()
-        await self._stay()
+        if (surplus and member.cooperative) or (self._may_inherit and await self._has_unowned_partitions()):
+            member.request_rejoin()
+        await self._heartbeat_until_rejoin()
 
-    async def _inherited_half_a_rebalance(self) -> bool:
+    async def _has_unowned_partitions(self) -> bool:
         """Whether partitions lack an owner. Raises KafkaError.
 
         A member that releases partitions starts a second rebalance. If it ends before that, a static successor takes
         its place without any rebalance, and nobody would ever get those partitions.
         """
-        shares = await self._shares()
-        half = shares is not None and not await self._complete(shares)
+        shares = await self._fetch_member_assignments()
+        half = shares is not None and not await self._are_all_partitions_owned(shares)
         self._may_inherit = False
         return half
 
-    async def final_assignment(self) -> list[TopicPartition] | None:
-        shares = await self._shares()
-        if shares is None or (self._membership.cooperative and not await self._complete(shares)):
+    async def fetch_stable_assignment(self) -> list[TopicPartition] | None:
+        shares = await self._fetch_member_assignments()
+        if shares is None or (self._membership.cooperative and not await self._are_all_partitions_owned(shares)):
             return None
         return shares.get(self._membership.member_id)
 
-    async def _shares(self) -> dict[str, list[TopicPartition]] | None:
+    async def _fetch_member_assignments(self) -> dict[str, list[TopicPartition]] | None:
         """The partitions of each member; None during a rebalance."""
         name = self._membership.group
         request = DescribeGroupsRequest(groups=[name])
-        answer = await self._ask(DESCRIBE_GROUPS, request, purpose=self._commit_purpose)
+        answer = await self._call_coordinator(DESCRIBE_GROUPS, request, purpose=self._commit_purpose)
         (group,) = cast(DescribeGroupsResponse, answer).groups
         if group.error_code:
             self._coordinator = None
-            raise name_permission(for_code(group.error_code)(f"describing group {name!r}"), "DESCRIBE", group=name)
+            raise add_missing_permission(
+                for_code(group.error_code)(f"describing group {name!r}"), "DESCRIBE", group=name
+            )
         if group.group_state != "Stable":
             return None
         return {other.member_id: sorted(decode_assignment(bytes(other.member_assignment))) for other in group.members}
 
-    async def _complete(self, shares: dict[str, list[TopicPartition]]) -> bool:
+    async def _are_all_partitions_owned(self, shares: dict[str, list[TopicPartition]]) -> bool:
         """Whether every partition of this member's topics has an owner."""
         topics = self._membership.topics
         owned = {tp for share in shares.values() for tp in share if tp.topic in topics}
-        return len(owned) >= sum([await self._count(topic, fresh=False) for topic in topics])
+        return len(owned) >= sum([await self._partition_count(topic, fresh=False) for topic in topics])
 
-    async def _settle(self) -> None:
+    async def _start_new_partitions(self) -> None:
         """Starts reading new partitions. ``on_assigned`` is called after each join, even if there are none."""
-        missing = self._missing()
+        missing = self._partitions_to_start()
         if missing or self._news:
-            await self._take_up(missing)
+            await self._assign_partitions(missing)
             self._news = False
 
     async def _join(self) -> None:
         member = self._membership
         limit_s = member.rebalance_timeout_ms / 1000 + 5
         for topic in member.topics:
-            await self._count(topic, fresh=False)
+            await self._partition_count(topic, fresh=False)
         while True:
-            answer = cast(JoinGroupResponse, await self._ask(JOIN_GROUP, member.join(), limit_s))
-            if member.joined(answer):
+            answer = cast(
+                JoinGroupResponse, await self._call_coordinator(JOIN_GROUP, member.build_join_request(), limit_s)
+            )
+            if member.on_join_response(answer):
                 break
-        counts = {topic: await self._count(topic) for topic in sorted(member.topics_of(answer))}
+        counts = {topic: await self._partition_count(topic) for topic in sorted(member.topics_to_assign(answer))}
         self._counts = counts
-        member.synced(cast(SyncGroupResponse, await self._ask(SYNC_GROUP, member.sync(answer, counts), limit_s)))
-        self._heard(clock.now())
+        member.on_sync_response(
+            cast(
+                SyncGroupResponse,
+                await self._call_coordinator(SYNC_GROUP, member.build_sync_request(answer, counts), limit_s),
+            )
+        )
+        self._on_session_renewed(clock.now())
 
-    async def _stay(self) -> None:
+    async def _heartbeat_until_rejoin(self) -> None:
         """Sends heartbeats and commits until the member must join again. Raises the errors of both."""
-        member, look_at = self._membership, clock.now() + self._look_again_s
+        member, look_at = self._membership, clock.now() + self._partition_check_interval_s
         while member.stable:
-            await self._read_until_beat()
-            await self._beat()
+            await self._commit_until_heartbeat_due()
+            await self._heartbeat_after_pending()
             if member.resubscribed:
-                member.rejoin()
+                member.request_rejoin()
             elif member.leader and clock.now() >= look_at:
-                look_at = clock.now() + self._look_again_s
-                if await self._grown():
-                    member.rejoin()
+                look_at = clock.now() + self._partition_check_interval_s
+                if await self._has_partition_count_changed():
+                    member.request_rejoin()
 
-    async def _send_beat(self) -> None:
-        answer = cast(HeartbeatResponse, await self._ask(HEARTBEAT, self._membership.heartbeat()))
+    async def _send_heartbeat(self) -> None:
+        answer = cast(
+            HeartbeatResponse, await self._call_coordinator(HEARTBEAT, self._membership.build_heartbeat_request())
+        )
         if answer.error_code:
             refused = for_code(answer.error_code)(f"heartbeat in group {self._membership.group!r}")
-            raise name_permission(refused, "READ", group=self._membership.group)
+            raise add_missing_permission(refused, "READ", group=self._membership.group)
 
     @property
-    def _look_again_s(self) -> float:
+    def _partition_check_interval_s(self) -> float:
         """Seconds until the next look for new partitions; fewer while a topic does not exist yet."""
         return starts.METADATA_AGE_S if all(self._counts.values()) else starts.MISSING_AGE_S
 
-    async def _count(self, topic: str, *, fresh: bool = True) -> int:
+    async def _partition_count(self, topic: str, *, fresh: bool = True) -> int:
         """The topic's number of partitions; 0 if the topic does not exist yet.
 
         Raises TopicAuthorizationFailedError for one of this member's topics: the member would wait for it in vain.
@@ -147,21 +158,21 @@ class ClassicMember(Member):
             return len((await self._cluster.topic(topic, fresh=fresh)).partitions)
         except KafkaError as error:
             if isinstance(error, TopicAuthorizationFailedError) and topic in self._membership.topics:
-                raise name_permission(error, "READ") from None
+                raise add_missing_permission(error, "READ") from None
             return 0
 
-    async def _grown(self) -> bool:
+    async def _has_partition_count_changed(self) -> bool:
         for topic, count in self._counts.items():
             # 0: the topic is missing from metadata for a moment. A rebalance would not help: it cannot be read now.
-            if await self._count(topic) not in (count, 0):
+            if await self._partition_count(topic) not in (count, 0):
                 return True
         return False
 
     async def _leave(self) -> None:
-        request = self._membership.leave(for_good=self._leaves, reason=self.leave_reason)
+        request = self._membership.build_leave_request(for_good=self._leaves, reason=self.leave_reason)
         if request is not None:
             # Not on the connection for heartbeats: there it might wait behind a join that is not answered yet.
-            await self._ask(LEAVE_GROUP, request, purpose=self._commit_purpose)
+            await self._call_coordinator(LEAVE_GROUP, request, purpose=self._commit_purpose)
 
-    def _unheard(self) -> None:
+    def _on_request_lost(self) -> None:
         """Nothing to do: each request of a classic member is complete by itself."""

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from logeion.wire import apis, errors
 
-from ..permissions import name_permission
+from ..permissions import add_missing_permission
 from ..positions import TopicPartition
 from .assignors import (
     ASSIGNORS,
@@ -76,26 +76,26 @@ class ClassicMembership:
         """Makes the next join ask for these topics."""
         self.topics, self.resubscribed = tuple(sorted(set(topics))), True
 
-    def to_revoke(self) -> list[TopicPartition]:
+    def partitions_to_revoke(self) -> list[TopicPartition]:
         """The partitions to release before joining again."""
         return [] if self.cooperative else list(self.owned)
 
-    def released(self, partitions: Collection[TopicPartition]) -> None:
+    def on_partitions_released(self, partitions: Collection[TopicPartition]) -> None:
         """Notes that these partitions were released."""
         self.owned = [tp for tp in self.owned if tp not in partitions]
 
-    def rejoin(self) -> None:
+    def request_rejoin(self) -> None:
         """Makes the member join again next, with its member id."""
         self.phase = "out"
 
-    def forget(self) -> None:
+    def reset_membership(self) -> None:
         """Makes the member join next as a new one."""
         self.phase = "out"
         self.member_id = ""
         self.generation = -1
         self.owned = []
 
-    def join(self, reason: str = "") -> apis.JoinGroupRequest:
+    def build_join_request(self, reason: str = "") -> apis.JoinGroupRequest:
         """The request to join, or to join again."""
         self.phase, self.resubscribed = "out", False
         data = encode_subscription(Subscription(self.topics, tuple(self.owned), self.generation))
@@ -110,14 +110,14 @@ class ClassicMembership:
             reason=reason or None,
         )
 
-    def joined(self, answer: apis.JoinGroupResponse) -> bool:
-        """Handles the answer to a join. True: sync next; False: join again. Raises KafkaError (see ``refused``)."""
+    def on_join_response(self, answer: apis.JoinGroupResponse) -> bool:
+        """Handles the answer to a join. True: sync next; False: join again. Raises KafkaError (see ``on_coordinator_error``)."""
         if answer.error_code:
             if errors.for_code(answer.error_code) is errors.MemberIdRequiredError:
                 self.member_id = answer.member_id
                 return False
             refused = errors.for_code(answer.error_code)(f"joining group {self.group!r}")
-            raise name_permission(refused, "READ", group=self.group)
+            raise add_missing_permission(refused, "READ", group=self.group)
         self.member_id = answer.member_id
         self.generation = answer.generation_id
         self.protocol = answer.protocol_name or ""
@@ -125,20 +125,20 @@ class ClassicMembership:
         self.phase = "syncing"
         return True
 
-    def topics_of(self, answer: apis.JoinGroupResponse) -> set[str]:
-        """The topics whose partition counts ``sync`` needs: all members' topics for the group's leader, else none."""
+    def topics_to_assign(self, answer: apis.JoinGroupResponse) -> set[str]:
+        """The topics whose partition counts ``build_sync_request`` needs: all members' topics for the group's leader, else none."""
         if not self.leader:
             return set()
-        return {topic for member in self._members(answer).values() for topic in member.topics}
+        return {topic for member in self._decode_subscriptions(answer).values() for topic in member.topics}
 
-    def sync(self, answer: apis.JoinGroupResponse, counts: Mapping[str, int]) -> apis.SyncGroupRequest:
+    def build_sync_request(self, answer: apis.JoinGroupResponse, counts: Mapping[str, int]) -> apis.SyncGroupRequest:
         """The request for this member's assignment. The group's leader sends everyone's in it. Raises WireError."""
         given = []
         if self.leader and not answer.skip_assignment:
             assign = ASSIGNORS[self.protocol]
             given = [
                 apis.SyncGroupRequestAssignment(member_id=member, assignment=encode_assignment(tps))
-                for member, tps in assign(self._members(answer), counts).items()
+                for member, tps in assign(self._decode_subscriptions(answer), counts).items()
             ]
         return apis.SyncGroupRequest(
             group_id=self.group,
@@ -150,17 +150,17 @@ class ClassicMembership:
             assignments=given,
         )
 
-    def _members(self, answer: apis.JoinGroupResponse) -> dict[str, Subscription]:
+    def _decode_subscriptions(self, answer: apis.JoinGroupResponse) -> dict[str, Subscription]:
         return {
             member.member_id: decode_subscription(bytes(member.metadata), member.group_instance_id)
             for member in answer.members
         }
 
-    def synced(self, answer: apis.SyncGroupResponse) -> Change:
+    def on_sync_response(self, answer: apis.SyncGroupResponse) -> Change:
         """Takes in the new assignment and returns what it changes. Raises KafkaError, WireError."""
         if answer.error_code:
             refused = errors.for_code(answer.error_code)(f"the assignment in group {self.group!r}")
-            raise name_permission(refused, "READ", group=self.group)
+            raise add_missing_permission(refused, "READ", group=self.group)
         now = decode_assignment(bytes(answer.assignment))
         before = set(self.owned)
         revoked = [tp for tp in self.owned if tp not in set(now)]
@@ -169,8 +169,8 @@ class ClassicMembership:
         self.phase = "stable"
         return Change(revoked, added, self.cooperative and bool(revoked))
 
-    def heartbeat(self) -> apis.HeartbeatRequest:
-        """The heartbeat, to be sent at every interval while stable. Pass an error in its answer to ``refused``."""
+    def build_heartbeat_request(self) -> apis.HeartbeatRequest:
+        """The heartbeat, to be sent at every interval while stable. Pass an error in its answer to ``on_coordinator_error``."""
         return apis.HeartbeatRequest(
             group_id=self.group,
             generation_id=self.generation,
@@ -178,7 +178,7 @@ class ClassicMembership:
             group_instance_id=self.instance_id,
         )
 
-    def leave(self, *, for_good: bool = False, reason: str = "") -> apis.LeaveGroupRequest | None:
+    def build_leave_request(self, *, for_good: bool = False, reason: str = "") -> apis.LeaveGroupRequest | None:
         """The request to leave; None for a member that never joined, and for a static one that may come back."""
         if (self.instance_id is not None and not for_good) or not self.member_id:
             return None
@@ -194,7 +194,7 @@ class ClassicMembership:
             ],
         )
 
-    def refused(self, error: errors.KafkaError) -> str:
+    def on_coordinator_error(self, error: errors.KafkaError) -> str:
         """What to do after an error of the coordinator.
 
         "rejoin", "lost" (other members have the partitions: join again), "elsewhere" (look up the coordinator and

@@ -14,7 +14,7 @@ Work = Callable[[], Coroutine[Any, Any, None]]
 
 
 class Closing:
-    """Interrupts waiting reads at ``close``: code inside ``while_open`` gets ClosedError.
+    """Interrupts waiting reads at ``close``: code inside ``interrupt_on_close`` gets ClosedError.
 
     ``with closing`` suppresses that ClosedError, so that a reading loop simply ends.
     """
@@ -25,15 +25,15 @@ class Closing:
         self._waits: set[asyncio.Timeout] = set()
         self._ended = asyncio.Event()
 
-    def check(self) -> None:
+    def raise_if_closing(self) -> None:
         """Raises ClosedError once ``close`` was called."""
         if self.begun:
             raise ClosedError(f"the {self._what} was closed", "create another one")
 
-    def check_end(self) -> None:
+    def raise_if_closed(self) -> None:
         """Raises ClosedError once ``close`` is complete. Until then callbacks may still use the consumer."""
         if self._ended.is_set():
-            self.check()
+            self.raise_if_closing()
 
     def __enter__(self) -> None: ...
 
@@ -41,9 +41,9 @@ class Closing:
         return self.begun and isinstance(error, ClosedError)
 
     @contextlib.asynccontextmanager
-    async def while_open(self) -> AsyncIterator[None]:
+    async def interrupt_on_close(self) -> AsyncIterator[None]:
         """A block that ``close`` interrupts. The block then raises ClosedError."""
-        self.check()
+        self.raise_if_closing()
         try:
             async with asyncio.timeout(None) as wait:
                 self._waits.add(wait)
@@ -53,27 +53,27 @@ class Closing:
                     self._waits.discard(wait)
         except TimeoutError:
             if wait.expired():
-                self.check()
+                self.raise_if_closing()
             raise
 
     async def close(self, work: Work, cancelled: Callable[[], object] = lambda: None) -> None:
-        """Runs ``work`` by ``to_the_end``, and raises what it raises. A second call only waits for the first."""
+        """Runs ``work`` by ``run_to_completion``, and raises what it raises. A second call only waits for the first."""
         if self.begun:
-            await to_the_end(self._wait, cancelled)
+            await run_to_completion(self._wait_closed, cancelled)
             return
         self.begun = True
         for wait in self._waits:
             wait.reschedule(0.0)
         try:
-            await to_the_end(work, cancelled)
+            await run_to_completion(work, cancelled)
         finally:
             self._ended.set()
 
-    async def _wait(self) -> None:
+    async def _wait_closed(self) -> None:
         await self._ended.wait()
 
 
-async def to_the_end(work: Work, cancelled: Callable[[], object] = lambda: None) -> None:
+async def run_to_completion(work: Work, cancelled: Callable[[], object] = lambda: None) -> None:
     """Runs ``work`` in a task until it ends. A cancellation of the caller calls ``cancelled``, and is raised later.
 
     The caller must not go on sooner: it would close the connections that ``work`` needs, or end the loop. The end of

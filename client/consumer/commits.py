@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 from .. import clock
 from ..errors import DeadlineError
 from ..positions import TopicPartition
-from .tasks import begin
+from .tasks import start_task
 
 T = TypeVar("T")
 
@@ -24,7 +24,9 @@ class Commits(Generic[T]):
         self._tasks: set[asyncio.Task[None]] = set()
         self._open: tuple[dict[TopicPartition, T], asyncio.Task[None]] | None = None  # the last one, if it may grow
 
-    def add(self, offsets: Mapping[TopicPartition, T], limit_s: float, *, merge: bool = False) -> asyncio.Task[None]:
+    def queue_commit(
+        self, offsets: Mapping[TopicPartition, T], limit_s: float, *, merge: bool = False
+    ) -> asyncio.Task[None]:
         """The task that commits these offsets. It raises what ``send`` raises, and DeadlineError.
 
         Consecutive calls with ``merge`` share a task until it sends. So the queue stays short if callers do not wait.
@@ -33,7 +35,7 @@ class Commits(Generic[T]):
             self._open[0].update(offsets)
             return self._open[1]
         own = dict(offsets)
-        task = begin(self._commit(own, limit_s))
+        task = start_task(self._commit(own, limit_s))
         self._open = (own, task) if merge else None
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

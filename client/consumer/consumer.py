@@ -24,13 +24,13 @@ from logeion.wire.records import RAW, Record
 from .. import clock
 from ..answers import Piece
 from ..arguments import checks_arguments
-from ..errors import ClosedError, refusal
-from ..forks import watch
+from ..errors import ClosedError, error_from_code
+from ..forks import register_for_fork
 from ..net.backoff import Troubles
 from ..net.cluster import Cluster
-from ..net.retries import advise
-from ..permissions import name_permission, needs_permission
-from ..positions import Position, Start, TopicPartition, are_ids, by_topic
+from ..net.retries import retry_advice
+from ..permissions import add_missing_permission, needs_permission
+from ..positions import Position, Start, TopicPartition, all_topic_ids_known, partitions_by_topic
 from ..topics import Record as PublicRecord
 from ..topics import TopicName, name_of
 from .fetch_session import FetchSession
@@ -38,7 +38,7 @@ from .read_replicas import ReadReplicas
 from .resets import EARLIEST as EARLIEST
 from .resets import LATEST as LATEST
 from .resets import Resets
-from .scan import shifted
+from .scan import offsets_by_record_count
 
 FETCH, LIST_OFFSETS = 1, 2
 NO_LEADER = -1  # stands for the node id of a missing leader
@@ -105,7 +105,7 @@ class Consumer:
         self._keeper: asyncio.Task[None] | None = None
         self._stopped = asyncio.Event()
         self._troubles = Troubles()
-        watch(self)
+        register_for_fork(self)
 
     def forked(self) -> None:
         """Internal: drops fetched records and tasks in a forked child: they belong to the parent process."""
@@ -145,7 +145,7 @@ class Consumer:
         begins = await self.offsets(topic, wanted, EARLIEST) if start.kind in ("start", "last", "offset") else {}
         times = await self.offsets(topic, wanted, start.value) if start.kind == "time" else {}
         spans = {TopicPartition(topic, n): (begins[n], ends[n]) for n in wanted if start.kind == "last"}
-        lasts = await shifted(self._cluster, spans, -start.value, committed=bool(self._isolation))
+        lasts = await offsets_by_record_count(self._cluster, spans, -start.value, committed=bool(self._isolation))
         for index in wanted:
             tp, end = TopicPartition(topic, index), ends[index]
             match start.kind:
@@ -170,20 +170,20 @@ class Consumer:
 
         ``epoch`` is the leader epoch of the record before that offset, if known.
         """
-        return self._put(Position(tp, offset, stop_at if self.ends is None else self.ends.get(tp, 0), epoch))
+        return self._set_position(Position(tp, offset, stop_at if self.ends is None else self.ends.get(tp, 0), epoch))
 
     def seek(self, tp: TopicPartition, offset: int) -> Position:
-        """Internal: ``place``, at an offset that the program has chosen. Everything before it counts as finished."""
+        """Internal: ``assign_at_offset``, at an offset that the program has chosen. Everything before it counts as finished."""
         # Records handed out before the seek belong to the old Position, so finishing them does not affect the new one.
         before = self._positions.get(tp)
         position = self.place(tp, offset)
-        position.progress.finish(offset)
+        position.progress.mark_finished(offset)
         position.progress.sought = offset
         if before is not None:
-            position.progress.replace(before.progress)
+            position.progress.inherit_committed_offset(before.progress)
         return position
 
-    def _put(self, position: Position) -> Position:
+    def _set_position(self, position: Position) -> Position:
         position.paused = self.drop(position.tp)
         self._positions[position.tp] = position
         if self._keeper is None:
@@ -243,7 +243,7 @@ class Consumer:
     async def offsets_at(self, partitions: Iterable[TopicPartition], timestamp: int) -> dict[TopicPartition, int]:
         """Internal: ``offsets`` for partitions of any topics. A partition without such a record gets its end."""
         found: dict[TopicPartition, int] = {}
-        for topic, indexes in by_topic(partitions).items():
+        for topic, indexes in partitions_by_topic(partitions).items():
             offsets = await self.offsets(topic, indexes, timestamp)
             if older := [index for index, offset in offsets.items() if offset < 0]:
                 offsets |= await self.offsets(topic, older, LATEST)
@@ -259,7 +259,7 @@ class Consumer:
         left = set(partitions)
         found: dict[int, apis.ListOffsetsPartitionResponse] = {}
 
-        async def ask() -> None:
+        async def list_offsets_once() -> None:
             await self._cluster.topic(topic)
             by_leader: dict[int, list[int]] = {}
             for index in sorted(left):
@@ -268,11 +268,13 @@ class Consumer:
                 answer = await list_offsets(self._cluster, node, {topic: indexes}, timestamp, isolation=self._isolation)
                 for (_, index), entry in answer.items():
                     if entry.error_code:
-                        raise name_permission(_about(topic, index, entry.error_code), "DESCRIBE", topic=topic)
+                        raise add_missing_permission(
+                            _partition_error(topic, index, entry.error_code), "DESCRIBE", topic=topic
+                        )
                     found[index] = entry
                     left.discard(index)
 
-        await self._cluster.retrying(ask, what=f"offsets of {topic!r}")
+        await self._cluster.retrying(list_offsets_once, what=f"offsets of {topic!r}")
         return found
 
     @checks_arguments
@@ -332,18 +334,18 @@ class Consumer:
             if self._error is not None:
                 raise self._error
             if idle and self._resets.ready:
-                for before, anew in self._resets.take():
+                for before, anew in self._resets.pop_ready_resets():
                     if not before.gone:
                         if not before.remade:
-                            anew.progress.replace(before.progress)
-                        self._put(anew)
-            self._raise_trouble()
+                            anew.progress.inherit_committed_offset(before.progress)
+                        self._set_position(anew)
+            self._raise_partition_error()
             piece = Piece(bounded=bounded)
             if found := self.decode(piece, public):
                 return found
             if piece.is_full:  # of records before the position
                 continue
-            self._raise_trouble()  # ``take`` may have found an unreadable batch
+            self._raise_partition_error()  # ``take`` may have found an unreadable batch
             if self.finished:
                 return []
             self._arrived.clear()
@@ -390,7 +392,7 @@ class Consumer:
         self.has_more = piece.is_full
         return found
 
-    def _raise_trouble(self) -> None:
+    def _raise_partition_error(self) -> None:
         """Raises the error that stopped a partition, once all records before the error are handed out.
 
         The same partition raises again only after ``QUIET_S``. A program that goes on after the error gets the other
@@ -404,12 +406,12 @@ class Consumer:
             if position.tp in self.held:
                 continue  # ``on_assigned`` may still seek
             position.quiet_until = now + QUIET_S
-            clock.Timer(position.quiet_until, self._look_again)
+            clock.Timer(position.quiet_until, self._wake_fetcher_and_readers)
             if not isinstance(error, OffsetOutOfRangeError):
                 position.error = None  # fetched again then; an offset out of range needs a seek
             raise error
 
-    def _look_again(self) -> None:
+    def _wake_fetcher_and_readers(self) -> None:
         self._wanted.set()
         self._arrived.set()
 
@@ -454,25 +456,25 @@ class Consumer:
                         full.setdefault(position.node, []).append(position)
                     continue
                 try:
-                    leader, epoch, topic_id = self._cluster.metadata.leading(*position.tp)
+                    leader, epoch, topic_id = self._cluster.metadata.leader_epoch_and_topic_id(*position.tp)
                 except KafkaError as error:
-                    if advise(error).retry:
+                    if retry_advice(error).retry:
                         leaderless = True
                     else:
-                        self._stop([position], error)
+                        self._fail_partitions([position], error)
                     continue
-                position.led(topic_id, epoch)
-                node = self._read_replicas.choose(position, leader, now) if self._rack else leader
+                position.update_leader_epoch(topic_id, epoch)
+                node = self._read_replicas.choose_fetch_node(position, leader, now) if self._rack else leader
                 if node != leader:
                     at_followers.add(position.tp)
                 by_node.setdefault(node, []).append(position)
             if self._buffered < self._buffer_bytes:
                 for node, positions in by_node.items():
                     if node not in self._fetchers:
-                        self._begin(node, self._fetch(node, positions, at_followers, full.get(node, [])))
+                        self._start_fetcher(node, self._fetch(node, positions, at_followers, full.get(node, [])))
             # In a task of its own, so that partitions with a leader are fetched meanwhile.
             if leaderless and NO_LEADER not in self._fetchers:
-                self._begin(NO_LEADER, self._find_leaders())
+                self._start_fetcher(NO_LEADER, self._find_leaders())
             await self._wanted.wait()
             self._wanted.clear()
             self._changed.set()
@@ -481,7 +483,7 @@ class Consumer:
         """Whether only its full buffer keeps this partition out of a fetch, and the program reads from that buffer."""
         return position.buffered >= self._partition_buffer_bytes and position.fetchable and position.tp not in self.held
 
-    async def _wait_for_room(self, full: list[Position]) -> None:
+    async def _wait_for_buffer_space(self, full: list[Position]) -> None:
         """Waits until one of these partitions has room, for at most as long as a fetch would have waited."""
         with contextlib.suppress(TimeoutError):
             async with clock.timeout(self._fetch_max_wait_ms / 1000):
@@ -489,15 +491,15 @@ class Consumer:
                     self._changed.clear()
                     await self._changed.wait()
 
-    def _begin(self, node: int, work: Coroutine[Any, Any, None]) -> None:
+    def _start_fetcher(self, node: int, work: Coroutine[Any, Any, None]) -> None:
         task = self._fetchers[node] = asyncio.create_task(work)
-        task.add_done_callback(lambda done: self._fetched(node, done))
+        task.add_done_callback(lambda done: self._on_fetcher_done(node, done))
 
     async def _find_leaders(self) -> None:
-        await clock.sleep(self._troubles.wait_s(NO_LEADER, clock.now()))
-        await self._refresh()
+        await clock.sleep(self._troubles.retry_delay_s(NO_LEADER, clock.now()))
+        await self._refresh_metadata()
 
-    def _fetched(self, node: int, done: asyncio.Task[None]) -> None:
+    def _on_fetcher_done(self, node: int, done: asyncio.Task[None]) -> None:
         self._fetchers.pop(node, None)
         self._wanted.set()
         if not done.cancelled() and done.exception() is not None:
@@ -509,17 +511,17 @@ class Consumer:
         self._error = error
         self._arrived.set()
 
-    def _stop(self, positions: Iterable[Position], error: LogeionError) -> None:
+    def _fail_partitions(self, positions: Iterable[Position], error: LogeionError) -> None:
         for position in positions:
             position.error = error
         self._arrived.set()
 
-    async def _refresh(self) -> None:
+    async def _refresh_metadata(self) -> None:
         try:
             await self._cluster.refresh({tp.topic for tp in self._positions})
         except LogeionError as error:
-            if not advise(error).retry:
-                self._stop(self._positions.values(), error)
+            if not retry_advice(error).retry:
+                self._fail_partitions(self._positions.values(), error)
 
     async def _fetch(
         self, node: int, positions: list[Position], at_followers: set[TopicPartition], full: list[Position]
@@ -530,7 +532,7 @@ class Consumer:
         """
         unsure = [position for position in positions if position.doubtful or position.remade]
         if unsure:
-            await self._reset(self._resets.settle(node, unsure, self._purpose), unsure)
+            await self._run_offset_reset(self._resets.validate_positions(node, unsure, self._purpose), unsure)
             return
         # Partitions with the least buffered data go first: an answer is cut at fetch_max_bytes.
         positions.sort(key=lambda position: position.buffered)
@@ -540,8 +542,10 @@ class Consumer:
         session = self._sessions.setdefault(node, FetchSession())
         # By name, an offset of a deleted topic would be looked up in the next topic of that name.
         names = {position.topic_id: position.tp.topic for position in positions}
-        by_id = are_ids(names)
-        ask = session.ask(wanted, {name: topic_id for topic_id, name in names.items()} if by_id else None)
+        by_id = all_topic_ids_known(names)
+        ask = session.build_request_fields(
+            wanted, {name: topic_id for topic_id, name in names.items()} if by_id else None
+        )
         request = apis.FetchRequest(
             max_wait_ms=0 if full else self._fetch_max_wait_ms,
             min_bytes=self._fetch_min_bytes,
@@ -560,14 +564,14 @@ class Consumer:
                 FETCH, request, node=node, timeout_s=timeout_s, purpose=self._purpose, by_id=by_id
             )
             answer = cast(apis.FetchResponse, answered)
-            if not session.answered(answer.error_code, answer.session_id):
+            if not session.on_response(answer.error_code, answer.session_id):
                 return
             if answer.error_code:
                 raise for_code(answer.error_code)(f"broker {node} refused a fetch")
         except LogeionError as error:
-            session.broken()
-            self._read_replicas.forget(asked)
-            await self._after(error, positions)
+            session.reset()
+            self._read_replicas.clear_preferred_replicas(asked)
+            await self._on_fetch_error(error, positions)
             return
         trouble: KafkaError | None = None
         received = 0
@@ -582,20 +586,20 @@ class Consumer:
                     continue  # the position was moved by a seek meanwhile
                 if entry.error_code:
                     del asked[tp]
-                    refused = name_permission(_about(*tp, entry.error_code), "READ", topic=tp[0])
+                    refused = add_missing_permission(_partition_error(*tp, entry.error_code), "READ", topic=tp[0])
                     if tp in at_followers:
                         # Only the leader's error counts. The pause keeps two nodes from passing us to and fro.
-                        self._read_replicas.forget([tp])
-                        trouble = _about(*tp, NotLeaderOrFollowerError.code)
+                        self._read_replicas.clear_preferred_replicas([tp])
+                        trouble = _partition_error(*tp, NotLeaderOrFollowerError.code)
                     elif isinstance(refused, OffsetOutOfRangeError):
-                        await self._reset(self._resets.out_of_range(position, refused), [position])
-                    elif advise(refused).retry:
+                        await self._run_offset_reset(self._resets.on_offset_out_of_range(position, refused), [position])
+                    elif retry_advice(refused).retry:
                         trouble = refused
                     else:
-                        self._stop([position], refused)
+                        self._fail_partitions([position], refused)
                     continue
                 if entry.preferred_read_replica >= 0:
-                    self._read_replicas.name(position, entry.preferred_read_replica, clock.now())
+                    self._read_replicas.set_preferred_replica(position, entry.preferred_read_replica, clock.now())
                 elif entry.records is not None and len(cast(memoryview, entry.records)):
                     gone = [
                         (transaction.producer_id, transaction.first_offset)
@@ -604,7 +608,7 @@ class Consumer:
                     try:
                         more = position.fetched(cast(memoryview, entry.records), entry.high_watermark, gone)
                     except LogeionError as unreadable:
-                        self._stop([position], unreadable)
+                        self._fail_partitions([position], unreadable)
                         continue
                     position.node = node
                     received += more
@@ -615,27 +619,27 @@ class Consumer:
         for position, _ in asked.values():  # a fetch session leaves out the partitions without news
             position.heard_at = asked_at
         if trouble is not None:
-            await self._after(trouble, ())
+            await self._on_fetch_error(trouble, ())
         elif full and received < max(self._fetch_min_bytes, 1):
-            await self._wait_for_room(full)
+            await self._wait_for_buffer_space(full)
 
-    async def _reset(self, work: Coroutine[Any, Any, None], positions: list[Position]) -> None:
+    async def _run_offset_reset(self, work: Coroutine[Any, Any, None], positions: list[Position]) -> None:
         try:
             await work
         except LogeionError as error:
-            await self._after(error, positions)
+            await self._on_fetch_error(error, positions)
         self._buffered = sum(position.buffered for position in self._positions.values())
         self._arrived.set()
 
-    async def _after(self, error: LogeionError, positions: Iterable[Position]) -> None:
-        advice = advise(error)
+    async def _on_fetch_error(self, error: LogeionError, positions: Iterable[Position]) -> None:
+        advice = retry_advice(error)
         if not advice.retry:
-            self._stop(positions, error)
+            self._fail_partitions(positions, error)
             return
         if not isinstance(error, FencedLeaderEpochError):  # a fenced epoch: the new leader is known already
-            await clock.sleep(self._troubles.wait_s(str(error), clock.now()))
+            await clock.sleep(self._troubles.retry_delay_s(str(error), clock.now()))
         if advice.refresh:
-            await self._refresh()
+            await self._refresh_metadata()
 
 
 async def list_offsets(
@@ -663,5 +667,5 @@ async def list_offsets(
     return {TopicPartition(topic.name, row.partition_index): row for topic in answer.topics for row in topic.partitions}
 
 
-def _about(topic: str, partition: int, code: int) -> KafkaError:
-    return refusal(code, f"{topic}[{partition}]")
+def _partition_error(topic: str, partition: int, code: int) -> KafkaError:
+    return error_from_code(code, f"{topic}[{partition}]")

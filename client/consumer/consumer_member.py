@@ -11,7 +11,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.errors import for_code
 
-from ..permissions import name_permission
+from ..permissions import add_missing_permission
 from ..positions import TopicPartition
 from .consumer_membership import ConsumerMembership
 from .member import Member
@@ -24,32 +24,34 @@ class ConsumerMember(Member):
 
     _membership: ConsumerMembership
 
-    async def _round(self) -> None:
+    async def _run_membership_round(self) -> None:
         member = self._membership
         await self._join()
-        change = member.change(self._names())
-        await self._give_up(change.revoked)
-        member.taken(member.change(self._names()).added)  # the target may have changed meanwhile
-        if missing := self._missing():
-            await self._take_up(missing)
-        self.life.controls.settled(self._consumer.assignment)
+        change = member.pending_assignment_change(self._topic_names_by_id())
+        await self._revoke_partitions(change.revoked)
+        member.on_partitions_assigned(
+            member.pending_assignment_change(self._topic_names_by_id()).added
+        )  # the target may have changed meanwhile
+        if missing := self._partitions_to_start():
+            await self._assign_partitions(missing)
+        self.life.controls.on_assignment_complete(self._consumer.assignment)
         if not (change.revoked or change.added):  # a change is reported at once: the coordinator waits for it
-            await self._read_until_beat()
+            await self._commit_until_heartbeat_due()
 
     async def _join(self) -> None:
-        await self._beat()
-        if self._membership.unknown_ids(self._names()):
+        await self._heartbeat_after_pending()
+        if self._membership.has_unknown_topic_ids(self._topic_names_by_id()):
             await self._cluster.refresh(self._membership.topics)
 
-    async def final_assignment(self) -> list[TopicPartition] | None:
+    async def fetch_stable_assignment(self) -> list[TopicPartition] | None:
         member = self._membership
         request = ConsumerGroupDescribeRequest(group_ids=[member.group])
-        answer = await self._ask(CONSUMER_GROUP_DESCRIBE, request, purpose=self._commit_purpose)
+        answer = await self._call_coordinator(CONSUMER_GROUP_DESCRIBE, request, purpose=self._commit_purpose)
         (group,) = cast(ConsumerGroupDescribeResponse, answer).groups
         if group.error_code:
             self._coordinator = None
             refused = for_code(group.error_code)(f"describing group {member.group!r}")
-            raise name_permission(refused, "DESCRIBE", group=member.group)
+            raise add_missing_permission(refused, "DESCRIBE", group=member.group)
         for found in group.members:
             if found.member_id == member.member_id and group.group_state == "Stable":
                 topics = found.assignment.topic_partitions
@@ -57,21 +59,21 @@ class ConsumerMember(Member):
         return None
 
     @property
-    def _beat_s(self) -> float:
+    def _heartbeat_interval_s(self) -> float:
         return self._membership.heartbeat_s or self._heartbeat_s
 
-    def _names(self) -> dict[str, str]:
+    def _topic_names_by_id(self) -> dict[str, str]:
         return {info.topic_id: name for name, info in self._cluster.metadata.topics.items()}
 
-    async def _send_beat(self) -> None:
-        request = self._membership.heartbeat()
-        answer = await self._ask(CONSUMER_GROUP_HEARTBEAT, request)
-        self._membership.answered(cast(ConsumerGroupHeartbeatResponse, answer))
+    async def _send_heartbeat(self) -> None:
+        request = self._membership.build_heartbeat_request()
+        answer = await self._call_coordinator(CONSUMER_GROUP_HEARTBEAT, request)
+        self._membership.on_heartbeat_response(cast(ConsumerGroupHeartbeatResponse, answer))
 
     async def _leave(self) -> None:
-        request = self._membership.leave(for_good=self._leaves)
+        request = self._membership.build_leave_request(for_good=self._leaves)
         if request is not None:
-            await self._ask(CONSUMER_GROUP_HEARTBEAT, request)
+            await self._call_coordinator(CONSUMER_GROUP_HEARTBEAT, request)
 
-    def _unheard(self) -> None:
-        self._membership.unheard()
+    def _on_request_lost(self) -> None:
+        self._membership.on_heartbeat_lost()

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from logeion.wire import apis, errors
 
-from ..permissions import name_permission
+from ..permissions import add_missing_permission
 from ..positions import TopicPartition
 from .classic_membership import Change
 
@@ -60,7 +60,7 @@ class ConsumerMembership:
         """Makes the next heartbeat ask for these topics."""
         self.topics, self._resubscribed, self._reported = tuple(sorted(set(topics))), True, None
 
-    def heartbeat(self) -> apis.ConsumerGroupHeartbeatRequest:
+    def build_heartbeat_request(self) -> apis.ConsumerGroupHeartbeatRequest:
         """The next heartbeat: complete when the member joins, later only with what has changed."""
         request = apis.ConsumerGroupHeartbeatRequest(
             group_id=self.group, member_id=self.member_id, member_epoch=self.generation
@@ -74,16 +74,16 @@ class ConsumerMembership:
             self._reported, self._resubscribed, self._announced = frozenset(), False, True
         elif self._reported != frozenset(self.owned):
             request.instance_id = self.instance_id
-            request.topic_partitions = self._owned_by_id()
+            request.topic_partitions = self._owned_by_topic_id()
             request.subscribed_topic_names = list(self.topics) if self._resubscribed else None
             self._reported = frozenset(self.owned)
         return request
 
-    def unheard(self) -> None:
+    def on_heartbeat_lost(self) -> None:
         """Notes that the last heartbeat may not have arrived: the next one reports the owned partitions again."""
         self._reported = None
 
-    def leave(self, *, for_good: bool = False) -> apis.ConsumerGroupHeartbeatRequest | None:
+    def build_leave_request(self, *, for_good: bool = False) -> apis.ConsumerGroupHeartbeatRequest | None:
         """The heartbeat that leaves the group; None for a member that never asked to join."""
         if not self._announced:
             return None
@@ -94,12 +94,12 @@ class ConsumerMembership:
             member_epoch=LEAVE if self.instance_id is None or for_good else LEAVE_STATIC,
         )
 
-    def answered(self, answer: apis.ConsumerGroupHeartbeatResponse) -> None:
-        """Takes in the answer to a heartbeat. Raises KafkaError (see ``refused``)."""
+    def on_heartbeat_response(self, answer: apis.ConsumerGroupHeartbeatResponse) -> None:
+        """Takes in the answer to a heartbeat. Raises KafkaError (see ``on_coordinator_error``)."""
         if answer.error_code:
             kind = errors.for_code(answer.error_code)
             refused = kind(answer.error_message or f"heartbeat in group {self.group!r}")
-            raise name_permission(refused, "READ", topic=self.topics, group=self.group)
+            raise add_missing_permission(refused, "READ", topic=self.topics, group=self.group)
         self.member_id = answer.member_id or self.member_id
         self.generation = answer.member_epoch
         self.heartbeat_s = answer.heartbeat_interval_ms / 1000
@@ -111,11 +111,11 @@ class ConsumerMembership:
                 self._reported = None
             self._target = target
 
-    def unknown_ids(self, names: Mapping[str, str]) -> bool:
+    def has_unknown_topic_ids(self, names: Mapping[str, str]) -> bool:
         """Whether the target assignment has a topic id that is not in ``names`` (topic id -> name)."""
         return any(topic_id not in names for topic_id in self._target or ())
 
-    def change(self, names: Mapping[str, str]) -> Change:
+    def pending_assignment_change(self, names: Mapping[str, str]) -> Change:
         """The change from the owned partitions to the target, without topics whose ids are not in ``names``."""
         if self._target is None:
             return Change([], [], False)
@@ -128,28 +128,28 @@ class ConsumerMembership:
         kept, target = set(self.owned), set(wanted)
         return Change([tp for tp in self.owned if tp not in target], [tp for tp in wanted if tp not in kept], False)
 
-    def taken(self, partitions: Collection[TopicPartition]) -> None:
+    def on_partitions_assigned(self, partitions: Collection[TopicPartition]) -> None:
         """Notes that this member now reads these partitions."""
         self.owned = sorted({*self.owned, *partitions})
 
-    def released(self, partitions: Collection[TopicPartition]) -> None:
+    def on_partitions_released(self, partitions: Collection[TopicPartition]) -> None:
         """Notes that these partitions were released."""
         self.owned = [tp for tp in self.owned if tp not in partitions]
 
-    def forget(self) -> None:
+    def reset_membership(self) -> None:
         """Drops the state of this membership, so that the next heartbeat joins."""
         self.generation, self._announced = JOIN, False
         self.owned = []
         self._target = self._reported = None
 
-    def refused(self, error: errors.KafkaError) -> str:
-        """What to do after an error of the coordinator; see ``ClassicMembership.refused``.
+    def on_coordinator_error(self, error: errors.KafkaError) -> str:
+        """What to do after an error of the coordinator; see ``ClassicMembership.on_coordinator_error``.
 
         "lost" (other members have the partitions: join again), "behind" (get the new epoch by a heartbeat, then repeat
         the request), "elsewhere", "again" or "fatal".
         """
         if isinstance(error, errors.FencedMemberEpochError | errors.UnknownMemberIdError):
-            self.forget()
+            self.reset_membership()
             return "lost"
         if isinstance(error, errors.StaleMemberEpochError):
             return "behind"
@@ -157,7 +157,7 @@ class ConsumerMembership:
             return "elsewhere"
         return "again" if error.retriable else "fatal"
 
-    def _owned_by_id(self) -> list[apis.ConsumerGroupHeartbeatTopicPartitions]:
+    def _owned_by_topic_id(self) -> list[apis.ConsumerGroupHeartbeatTopicPartitions]:
         by_id: dict[str, list[int]] = {}
         for tp in self.owned:
             by_id.setdefault(self._ids[tp.topic], []).append(tp.partition)

@@ -30,7 +30,7 @@ class Controls:
         if not paused and not any(map(self.is_paused, assigned)):
             self._all_paused = False  # each partition was resumed by name
 
-    def keep_pauses(self, earlier: Controls) -> None:
+    def copy_pauses_from(self, earlier: Controls) -> None:
         """Takes over the pauses of the consumer that this one replaces."""
         self._all_paused, self._paused = earlier._all_paused, dict(earlier._paused)
 
@@ -42,11 +42,11 @@ class Controls:
         """Makes all of the next partitions begin at this time."""
         self.time, self._offsets, self._unused = timestamp_ms, {}, {}
 
-    def revoked(self, positions: Iterable[Position], generation: int) -> None:
+    def on_partitions_revoked(self, positions: Iterable[Position], generation: int) -> None:
         """Keeps the seeks after which nothing was finished or committed: an eager rebalance would undo them."""
         self._unused = {at.tp: (generation, at.progress.sought) for at in positions if at.progress.has_unused_seek}
 
-    def take_seeks(self, at_time: dict[TopicPartition, int], generation: int) -> dict[TopicPartition, int]:
+    def pop_pending_seeks(self, at_time: dict[TopicPartition, int], generation: int) -> dict[TopicPartition, int]:
         """The offsets at which new partitions begin. ``at_time`` has the offsets of ``time``. Each seek counts once."""
         # After a gap in the generations, another member may have read the partition.
         unused = {tp: offset for tp, (then, offset) in self._unused.items() if generation == then + 1}
@@ -54,7 +54,7 @@ class Controls:
         self.time, self._offsets, self._unused = None, {}, {}
         return seeks
 
-    def settled(self, assigned: Collection[TopicPartition]) -> None:
+    def on_assignment_complete(self, assigned: Collection[TopicPartition]) -> None:
         """Forgets the pauses of partitions that went to other members."""
         self._had_partitions |= bool(assigned)
         if self._had_partitions and self._paused:

@@ -29,7 +29,7 @@ class Asked(NamedTuple):
 
 
 class FetchSession:
-    """The client's side of a session. Call ``ask``, send the request, then call ``answered`` or ``broken``."""
+    """The client's side of a session. Call ``build_request_fields``, send the request, then call ``on_response`` or ``reset``."""
 
     def __init__(self) -> None:
         self.session_id: int = 0
@@ -37,7 +37,9 @@ class FetchSession:
         self._known: dict[TopicPartition, tuple[int, int, int]] = {}
         self._ids: Mapping[str, str] = {}
 
-    def ask(self, wanted: Mapping[TopicPartition, tuple[int, int, int]], ids: Mapping[str, str] | None = None) -> Asked:
+    def build_request_fields(
+        self, wanted: Mapping[TopicPartition, tuple[int, int, int]], ids: Mapping[str, str] | None = None
+    ) -> Asked:
         """The fields of the next request. ``wanted`` maps each partition to (offset, most bytes, leader epoch).
 
         ``ids`` has the id of every wanted topic, by name; without it the request has only names. A new session begins
@@ -45,7 +47,7 @@ class FetchSession:
         """
         ids, before = ids or {}, self._ids
         if bool(ids) != bool(before) or any(before.get(name, topic_id) != topic_id for name, topic_id in ids.items()):
-            self.broken()
+            self.reset()
         self._ids = ids
         changed, gone = dict(wanted), set[TopicPartition]()
         if self.epoch != FIRST_EPOCH:
@@ -69,13 +71,13 @@ class FetchSession:
             [ForgottenTopic(name, before.get(name, ZERO_UUID), rows) for name, rows in forgotten.items()],
         )
 
-    def answered(self, code: int, session_id: int) -> bool:
+    def on_response(self, code: int, session_id: int) -> bool:
         """Whether the answer is valid. False if ``code`` is one of LOST: fetch again, in a new session."""
         if code in LOST:
-            self.broken()
+            self.reset()
             return False
         if code:
-            self.broken()
+            self.reset()
         elif self.epoch == FIRST_EPOCH:
             self.session_id = session_id
             self.epoch = 1 if session_id else FIRST_EPOCH
@@ -83,7 +85,7 @@ class FetchSession:
             self.epoch = 1 if self.epoch == LAST_EPOCH else self.epoch + 1
         return True
 
-    def broken(self) -> None:
+    def reset(self) -> None:
         """Begins a new session: what the broker knows of the old one is uncertain."""
         self.session_id, self.epoch = 0, FIRST_EPOCH
         self._known.clear()

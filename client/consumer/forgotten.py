@@ -38,20 +38,20 @@ class Finalizer(Generic[T]):
         self.stand_in.__dict__ = consumer.__dict__ = dict(vars(consumer).items())
         self._close, self._loop, self._pid = close, loop, os.getpid()
         self._member: Member | None = None
-        self._finalize = weakref.finalize(consumer, self._on_collected)
+        self._finalize = weakref.finalize(consumer, self._on_garbage_collected)
         self._finalize.atexit = False
 
-    def watch(self, member: Member | None) -> None:
+    def watch_member(self, member: Member | None) -> None:
         """Takes the consumer's member, before that starts."""
         self._member = member
         if member is not None:
-            member.on_start = _watch_join
+            member.on_start = _schedule_join_check
 
     def cancel(self) -> None:
         """Notes that the consumer is closed."""
         self._finalize.detach()
 
-    def _on_collected(self) -> None:
+    def _on_garbage_collected(self) -> None:
         """Runs in any thread, between any two bytecodes, so it takes no lock."""
         if os.getpid() != self._pid:
             return
@@ -74,18 +74,18 @@ def _on_closed(task: asyncio.Task[None]) -> None:
         log.error("a consumer was garbage collected, and closing it has failed", exc_info=error)
 
 
-def _watch_join(member: Member) -> None:
+def _schedule_join_check(member: Member) -> None:
     if member.find_siblings():
-        asyncio.get_running_loop().call_later(WARN_S, _check_join, member)
+        asyncio.get_running_loop().call_later(WARN_S, _warn_if_join_blocked, member)
 
 
-def _check_join(member: Member, has_collected: bool = False) -> None:
+def _warn_if_join_blocked(member: Member, has_collected: bool = False) -> None:
     """Repeats itself until the member has partitions, or has warned."""
     siblings = [other for other in member.find_siblings() if not other.life.closing]
     if member.life.closing or member.has_partitions or not siblings:
         return
-    unread = [other.life for other in siblings if other.has_partitions and _is_unread(other)]
-    if unread and not _is_unread(member):
+    unread = [other.life for other in siblings if other.has_partitions and _has_stopped_polling(other)]
+    if unread and not _has_stopped_polling(member):
         if has_collected:
             log.warning(
                 "a consumer of group %r waits for partitions. Another consumer in this process has them, and has not "
@@ -100,8 +100,8 @@ def _check_join(member: Member, has_collected: bool = False) -> None:
         if gc.isenabled():
             gc.collect()
         has_collected = True
-    asyncio.get_running_loop().call_later(LOOK_S, _check_join, member, has_collected)
+    asyncio.get_running_loop().call_later(LOOK_S, _warn_if_join_blocked, member, has_collected)
 
 
-def _is_unread(member: Member) -> bool:
+def _has_stopped_polling(member: Member) -> bool:
     return not member.life.waiting and clock.now() - member.life.asked_at >= WARN_S

@@ -1,6 +1,6 @@
 """Reads and sets the committed offsets of consumer groups, from outside the group.
 
-Each request goes to the group's coordinator, which is looked up first. ``retries.advise`` decides on retries.
+Each request goes to the group's coordinator, which is looked up first. ``retries.retry_advice`` decides on retries.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from logeion.wire.fields import Struct
 
 from ..errors import ClientError
 from ..net.cluster import Cluster
-from ..net.coordinators import FIND_COORDINATOR, GROUP, find, find_operation
-from ..permissions import name_permission, needs_permission
-from ..positions import TopicPartition, by_topic
-from .scan import for_each
+from ..net.coordinators import FIND_COORDINATOR, GROUP, find_coordinator, required_acl_operation
+from ..permissions import add_missing_permission, needs_permission
+from ..positions import TopicPartition, partitions_by_topic
+from .scan import for_each_concurrently
 
 OFFSET_COMMIT, OFFSET_FETCH = 8, 9
 # The most offsets that one request commits.
@@ -64,15 +64,17 @@ class GroupOffsets:
         UnstableOffsetCommitError after ``deadline_s``. Kafka reports a partition whose first commit is in such a
         transaction only if ``partitions`` names it.
         """
-        request = _fetch_request([group], partitions, stable)
+        request = _build_offset_fetch_request([group], partitions, stable)
 
-        async def ask() -> dict[TopicPartition, CommittedOffset]:
-            answer = await self.ask_once(group, OFFSET_FETCH, request, apis.OffsetFetchResponse)
-            return _offsets_in(group, answer.groups[0] if answer.groups else answer)
+        async def fetch_offsets_once() -> dict[TopicPartition, CommittedOffset]:
+            answer = await self.call_coordinator_once(group, OFFSET_FETCH, request, apis.OffsetFetchResponse)
+            return _parse_committed_offsets(group, answer.groups[0] if answer.groups else answer)
 
-        return await self._cluster.retrying(ask, what=f"the offsets of group {group!r}", deadline_s=deadline_s)
+        return await self._cluster.retrying(
+            fetch_offsets_once, what=f"the offsets of group {group!r}", deadline_s=deadline_s
+        )
 
-    async def committed_of(
+    async def committed_for_groups(
         self,
         groups: Iterable[str],
         partitions: Sequence[TopicPartition] | None = None,
@@ -88,18 +90,18 @@ class GroupOffsets:
         found: dict[str, dict[TopicPartition, CommittedOffset] | LogeionError] = {}
         with contextlib.suppress(LogeionError):
             for at in range(0, len(names), GROUPS_TOGETHER):
-                await self._ask_together(names[at : at + GROUPS_TOGETHER], partitions, stable, found)
+                await self._fetch_offsets_batched(names[at : at + GROUPS_TOGETHER], partitions, stable, found)
 
-        async def ask_alone(group: str) -> None:
+        async def fetch_one_group(group: str) -> None:
             try:
                 found[group] = await self.committed(group, partitions, stable=stable, deadline_s=deadline_s)
             except LogeionError as error:
                 found[group] = error
 
-        await for_each([group for group in names if group not in found], ask_alone)
+        await for_each_concurrently([group for group in names if group not in found], fetch_one_group)
         return found
 
-    async def _ask_together(
+    async def _fetch_offsets_batched(
         self,
         groups: list[str],
         partitions: Sequence[TopicPartition] | None,
@@ -115,11 +117,13 @@ class GroupOffsets:
             if group in self.coordinators:
                 by_node.setdefault(self.coordinators[group], []).append(group)
         for node, asked in by_node.items():
-            answer = await self._cluster.call(OFFSET_FETCH, _fetch_request(asked, partitions, stable), node=node)
+            answer = await self._cluster.call(
+                OFFSET_FETCH, _build_offset_fetch_request(asked, partitions, stable), node=node
+            )
             for row in cast(apis.OffsetFetchResponse, answer).groups:
                 if row.group_id in asked:
                     with contextlib.suppress(KafkaError):
-                        found[row.group_id] = _offsets_in(row.group_id, row)
+                        found[row.group_id] = _parse_committed_offsets(row.group_id, row)
 
     async def commit(
         self,
@@ -148,36 +152,40 @@ class GroupOffsets:
                 group_id=group,
                 topics=[apis.OffsetCommitRequestTopic(name=name, partitions=rows) for name, rows in topics.items()],
             )
-            answer = await self.ask(group, OFFSET_COMMIT, request, apis.OffsetCommitResponse, deadline_s)
+            answer = await self.call_coordinator(group, OFFSET_COMMIT, request, apis.OffsetCommitResponse, deadline_s)
             for topic in answer.topics:
                 for partition in topic.partitions:
                     if partition.error_code:
                         refused = for_code(partition.error_code)(
                             f"{topic.name}[{partition.partition_index}] of group {group!r}"
                         )
-                        raise name_permission(refused, "READ", topic=topic.name, group=group)
+                        raise add_missing_permission(refused, "READ", topic=topic.name, group=group)
 
     # The coordinator
 
-    async def ask(self, group: str, api_key: int, request: Struct, kind: type[R], deadline_s: float | None = None) -> R:
+    async def call_coordinator(
+        self, group: str, api_key: int, request: Struct, kind: type[R], deadline_s: float | None = None
+    ) -> R:
         """The coordinator's answer. After a retriable error of the whole answer, the current coordinator is asked."""
         return await self._cluster.retrying(
-            lambda: self.ask_once(group, api_key, request, kind), what=f"group {group!r}", deadline_s=deadline_s
+            lambda: self.call_coordinator_once(group, api_key, request, kind),
+            what=f"group {group!r}",
+            deadline_s=deadline_s,
         )
 
-    async def ask_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
+    async def call_coordinator_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
         """The coordinator's answer. Does not retry."""
         if group not in self.coordinators:
-            with needs_permission(find_operation(api_key)):
-                self.coordinators[group] = await self._find(group)
+            with needs_permission(required_acl_operation(api_key)):
+                self.coordinators[group] = await self._find_coordinator(group)
         try:
-            node, purpose = self.coordinators[group], self._purpose(group)
+            node, purpose = self.coordinators[group], self._connection_purpose(group)
             answer = await self._cluster.call(api_key, request, node=node, purpose=purpose)
         except ClientError:
             # The coordinator may be gone: the next attempt asks the other brokers for the new one.
             self.coordinators.pop(group, None)
             raise
-        code = _first_code(answer)
+        code = _first_error_code(answer)
         error = for_code(code) if code else None
         if error is not None and error.retriable:
             if error in (NotCoordinatorError, CoordinatorNotAvailableError):
@@ -187,35 +195,39 @@ class GroupOffsets:
 
     async def coordinator(self, group: str) -> int:
         """The node id of the group's current coordinator."""
-        return await self._cluster.retrying(lambda: self._find(group), what=f"the coordinator of group {group!r}")
+        return await self._cluster.retrying(
+            lambda: self._find_coordinator(group), what=f"the coordinator of group {group!r}"
+        )
 
-    def _purpose(self, group: str) -> str:
+    def _connection_purpose(self, group: str) -> str:
         """Names the connection for this group's requests. By default that is the shared one."""
         return ""
 
-    async def _find(self, group: str) -> int:
-        return await find(self._cluster, GROUP, group)
+    async def _find_coordinator(self, group: str) -> int:
+        return await find_coordinator(self._cluster, GROUP, group)
 
 
-def _fetch_request(
+def _build_offset_fetch_request(
     groups: list[str], partitions: Iterable[TopicPartition] | None, stable: bool
 ) -> apis.OffsetFetchRequest:
     """A version before 8 asks only about the first group."""
     request = apis.OffsetFetchRequest(group_id=groups[0], topics=None, require_stable=stable)
     topics = None
     if partitions is not None:
-        rows = by_topic(partitions).items()
+        rows = partitions_by_topic(partitions).items()
         request.topics = [apis.OffsetFetchRequestTopic(name=name, partition_indexes=some) for name, some in rows]
         topics = [apis.OffsetFetchRequestTopics(name=name, partition_indexes=some) for name, some in rows]
     request.groups = [apis.OffsetFetchRequestGroup(group_id=group, topics=topics) for group in groups]
     return request
 
 
-def _offsets_in(
+def _parse_committed_offsets(
     group: str, answer: apis.OffsetFetchResponse | apis.OffsetFetchResponseGroup
 ) -> dict[TopicPartition, CommittedOffset]:
     if answer.error_code:
-        raise name_permission(for_code(answer.error_code)(f"the offsets of group {group!r}"), "DESCRIBE", group=group)
+        raise add_missing_permission(
+            for_code(answer.error_code)(f"the offsets of group {group!r}"), "DESCRIBE", group=group
+        )
     found = {}
     for topic in answer.topics:
         for row in topic.partitions:
@@ -223,7 +235,7 @@ def _offsets_in(
                 refused = for_code(row.error_code)(
                     f"the offset of group {group!r} in {topic.name}[{row.partition_index}]"
                 )
-                raise name_permission(refused, "DESCRIBE", topic=topic.name, group=group)
+                raise add_missing_permission(refused, "DESCRIBE", topic=topic.name, group=group)
             if row.committed_offset >= 0:
                 found[TopicPartition(topic.name, row.partition_index)] = CommittedOffset(
                     row.committed_offset, row.metadata or "", row.committed_leader_epoch
@@ -231,7 +243,7 @@ def _offsets_in(
     return dict(sorted(found.items()))
 
 
-def _first_code(answer: Struct) -> int:
+def _first_error_code(answer: Struct) -> int:
     """The error code of a whole answer: the answer's own, or that of its first entry."""
     code = getattr(answer, "error_code", 0)
     if code:

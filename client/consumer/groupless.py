@@ -14,7 +14,7 @@ from ..positions import TopicPartition
 from . import starts
 from .consumer import Consumer
 from .life import Event, Life
-from .tasks import cancel
+from .tasks import cancel_and_wait
 
 
 class Groupless:
@@ -30,11 +30,13 @@ class Groupless:
 
     async def start(self) -> None:
         """Places the partitions that exist now, and looks for more in the background. Raises LogeionError."""
-        self._life.on(Event.START, clock.now())
-        await self._cluster.retrying(lambda: self._starts.look(self._first_topics, fresh=True), what="topic metadata")
-        await self._take_up()
-        self._life.on(Event.SETTLE, clock.now())
-        self._task = asyncio.create_task(self._grow())
+        self._life.on_event(Event.START, clock.now())
+        await self._cluster.retrying(
+            lambda: self._starts.record_initial_partitions(self._first_topics, fresh=True), what="topic metadata"
+        )
+        await self._assign_new_partitions()
+        self._life.on_event(Event.SETTLE, clock.now())
+        self._task = asyncio.create_task(self._watch_for_new_partitions())
 
     def subscribe(self, topics: Iterable[str]) -> None:
         """Reads these topics from now on."""
@@ -44,14 +46,14 @@ class Groupless:
                 self._consumer.drop(tp)
         self._changed.set()
 
-    async def _take_up(self) -> None:
+    async def _assign_new_partitions(self) -> None:
         known = [info for name in self._topics if (info := self._cluster.metadata.topics.get(name)) is not None]
         partitions = [TopicPartition(info.name, partition.index) for info in known for partition in info.partitions]
         if added := [tp for tp in partitions if self._consumer.at(tp) is None]:
-            await self._starts.place(added, {})
+            await self._starts.assign_at_start_offsets(added, {})
             self._consumer.release(added)
 
-    async def _grow(self) -> None:
+    async def _watch_for_new_partitions(self) -> None:
         while True:
             missing = set(self._topics) - {tp.topic for tp in self._consumer.assignment}
             with contextlib.suppress(TimeoutError):
@@ -60,8 +62,8 @@ class Groupless:
             self._changed.clear()
             with contextlib.suppress(LogeionError):  # fetching meets the same error, and reports it
                 await self._cluster.refresh(self._topics)
-                await self._take_up()
+                await self._assign_new_partitions()
 
     async def close(self) -> None:
         """Stops looking for partitions."""
-        await cancel(self._task)
+        await cancel_and_wait(self._task)

@@ -62,14 +62,14 @@ class Handout(Generic[K, V]):
         self._chunks: deque[Chunk] = deque()
         self._in_use: set[Position] = set()  # the positions whose records the program is working on
         self._ends_drops = 0  # the consumer's ``drops`` when ``ends`` was last made anew
-        self.ends: Ends = {}  # as of the last batch or ``finish``; each batch gets a copy for its ``commit``
+        self.ends: Ends = {}  # as of the last batch or ``mark_records_finished``; each batch gets a copy for its ``commit``
         self.tracks: bool = group is not None  # whether finished records can be committed
         self.lacking: SchemaNeededError | None = None  # why the next record cannot be read yet
         self.dead: tuple[Position, DecodeError] | None = None  # the dead letter to send before the next record
 
     def add_topics(self, topics: Sequence[Topic[K, V]]) -> None:
         self._topics |= {topic.name: topic for topic in topics}
-        self._reads |= {topic.name: self._readers.of(topic) for topic in topics}
+        self._reads |= {topic.name: self._readers.decoder_for_topic(topic) for topic in topics}
         self._decoders |= {topic.name: plain_decoders(topic) for topic in topics}
 
     def add(self, position: Position, records: list[Any] | Deferred) -> None:
@@ -91,7 +91,7 @@ class Handout(Generic[K, V]):
         """Whether a record of a partition waits that is not paused."""
         return any((records or later.count) and not (at.gone or at.paused) for at, records, _, later in self._chunks)
 
-    def has_public(self, count: int) -> bool:
+    def has_decoded_records(self, count: int) -> bool:
         """Whether ``count`` records come next that need no ``Topic.read``, so that none of them is skipped."""
         for at, records, is_public, later in self._chunks:
             if not is_public or at.gone or at.paused:
@@ -100,7 +100,7 @@ class Handout(Generic[K, V]):
                 return True
         return False
 
-    def counts(self) -> dict[Position, int]:
+    def buffered_counts(self) -> dict[Position, int]:
         """How many records wait. Any thread may ask."""
         counts: dict[Position, int] = {}
         for position, records, _, later in self._chunks.copy():
@@ -115,7 +115,7 @@ class Handout(Generic[K, V]):
                 return offset
         return None
 
-    def _chunk(self, wanted: int) -> Chunk | None:
+    def _next_ready_chunk(self, wanted: int) -> Chunk | None:
         """The chunk to take the next record from; None if no record may be handed out now."""
         self._life.asked_at = clock.now()
         chunks = self._chunks
@@ -133,28 +133,28 @@ class Handout(Generic[K, V]):
         return None
 
     @property
-    def _damage(self) -> LogeionError | None:
+    def _next_decode_error(self) -> LogeionError | None:
         """Why the next record cannot be decoded, although its batch has the right CRC."""
         if not self._chunks:
             return None
         position, records, _, later = self._chunks[0]
         return None if records or position.gone else later.error
 
-    def report_damage(self) -> None:
+    def fail_undecodable_partition(self) -> None:
         """Sets a partition back to deferred records that cannot be decoded, and gives it their error."""
-        if (error := self._damage) is not None:
+        if (error := self._next_decode_error) is not None:
             position, _, _, later = self._chunks[0]
-            self.read_again(position, later.offset).fail(error)
+            self.refetch_from(position, later.offset).stop_at_decode_error(error)
 
     # One by one
 
-    def fetched(self) -> Iterator[Record[K, V]]:
-        """The same as repeated calls of ``take``, inlined for speed."""
+    def iter_records(self) -> Iterator[Record[K, V]]:
+        """The same as repeated calls of ``next_record``, inlined for speed."""
         tracks, life, in_use, now = self.tracks, self._life, self._in_use, clock.now
         while True:
-            self.finish()
+            self.mark_records_finished()
             self.lacking = None
-            if (chunk := self._chunk(RUN)) is None:
+            if (chunk := self._next_ready_chunk(RUN)) is None:
                 return
             position, records, is_public, _ = chunk
             tp, progress = position.tp, position.progress
@@ -173,7 +173,7 @@ class Handout(Generic[K, V]):
                             value = decode_value(raw.value)
                             record = Record(topic, partition, raw.offset, raw.timestamp, key, value, raw.headers)
                     except (ValueError, DecodeError, SchemaNeededError):
-                        break  # ``take`` below applies the topic's error policy, or has the schema fetched
+                        break  # ``next_record`` below applies the topic's error policy, or has the schema fetched
                     records.popleft()
                 if not tracks:
                     yield record
@@ -189,11 +189,11 @@ class Handout(Generic[K, V]):
                     return
             else:
                 continue
-            if (taken := self.take()) is None:
+            if (taken := self.next_record()) is None:
                 return
             yield taken
 
-    def take(self) -> Record[K, V] | None:
+    def next_record(self) -> Record[K, V] | None:
         """The next record, or None. Records handed out before count as finished. Raises DecodeError."""
         in_use, life = self._in_use, self._life
         if len(in_use) == 1 and self._chunks and life.rules.hands_out and self.dead is None:
@@ -208,15 +208,15 @@ class Handout(Generic[K, V]):
                 in_use.add(position)  # a commit in another thread may just have removed it
                 return following
         if in_use:
-            self.finish()
+            self.mark_records_finished()
         self.lacking = None
-        while (chunk := self._chunk(RUN)) is not None:
+        while (chunk := self._next_ready_chunk(RUN)) is not None:
             position, records, is_public, _ = chunk
             tp = position.tp
             try:
                 record: Record[K, V] = records[0] if is_public else self._reads[tp.topic](tp, records[0])
             except (DecodeError, SchemaNeededError) as error:
-                if self._skip(chunk, error):
+                if self._apply_decode_error_policy(chunk, error):
                     continue
                 break
             position.progress.handed = position.progress.gathered = records.popleft().offset + 1
@@ -225,7 +225,7 @@ class Handout(Generic[K, V]):
             return record
         return None
 
-    def finish(self) -> None:
+    def mark_records_finished(self) -> None:
         """Marks all records handed out so far as finished."""
         if self._in_use:
             # A copy: ``close`` may run in another thread, or in a signal handler that interrupts this loop.
@@ -236,7 +236,7 @@ class Handout(Generic[K, V]):
 
     # Records that cannot be decoded
 
-    def _skip(self, chunk: Chunk, error: DecodeError | SchemaNeededError) -> bool:
+    def _apply_decode_error_policy(self, chunk: Chunk, error: DecodeError | SchemaNeededError) -> bool:
         """Applies the topic's ``on_decode_error`` to the chunk's first record. Returns whether it was removed.
 
         The record stays if the policy raises the error, and until its dead letter is sent or its schema is fetched.
@@ -253,40 +253,40 @@ class Handout(Generic[K, V]):
             if topic.policy == "dead-letter":
                 self.dead = position, error
                 return False
-            position.progress.skip(offset)
+            position.progress.mark_skipped(offset)
         records.popleft()
         return True
 
-    def skip_dead(self, position: Position, error: DecodeError) -> None:
+    def skip_dead_lettered_record(self, position: Position, error: DecodeError) -> None:
         """Passes the record whose dead letter was sent."""
         self.dead = None
-        position.progress.skip(error.raw.offset)
+        position.progress.mark_skipped(error.raw.offset)
         if self._chunks and self._chunks[0][1] and self._chunks[0][1][0] is error.raw:
             self._chunks[0][1].popleft()
 
     # Batches
 
-    def gather(self, gathered: Gathered, most: int) -> bool:
+    def fill_batch(self, gathered: Gathered, most: int) -> bool:
         """Moves waiting records to ``gathered``, until it has ``most``. Returns whether there were any.
 
         A record that cannot be decoded raises its error only after the records before it are handed out.
         """
         had, gathered.is_stopped, self.lacking = gathered.count, False, None
         try:
-            while gathered.count < most and (chunk := self._chunk(most - gathered.count)) is not None:
+            while gathered.count < most and (chunk := self._next_ready_chunk(most - gathered.count)) is not None:
                 try:
-                    self._gather_chunk(gathered, chunk, min(most - gathered.count, len(chunk[1])))
+                    self._fill_batch_from_chunk(gathered, chunk, min(most - gathered.count, len(chunk[1])))
                 except (DecodeError, SchemaNeededError) as error:
-                    if not self._skip(chunk, error):
+                    if not self._apply_decode_error_policy(chunk, error):
                         break
-            gathered.is_stopped = self._damage is not None
+            gathered.is_stopped = self._next_decode_error is not None
         except Exception:
             if not gathered.count:
                 raise
             gathered.is_stopped = True  # the next batch raises the same error again
         return gathered.count > had
 
-    def _gather_chunk(self, gathered: Gathered, chunk: Chunk, count: int) -> None:
+    def _fill_batch_from_chunk(self, gathered: Gathered, chunk: Chunk, count: int) -> None:
         position, records, is_public, _ = chunk
         tp, progress, read = position.tp, position.progress, self._reads[position.tp.topic]
         fetched: list[Any] = []
@@ -306,8 +306,8 @@ class Handout(Generic[K, V]):
         finally:
             gathered.add(position, fetched, made)
 
-    def hand_out(self, gathered: Gathered) -> list[Record[K, V]]:
-        """The records for the program. They count as finished at the next ``finish``."""
+    def deliver_batch(self, gathered: Gathered) -> list[Record[K, V]]:
+        """The records for the program. They count as finished at the next ``mark_records_finished``."""
         batch: list[Record[K, V]] = []
         for position, fetched, records in gathered.runs:
             batch += records
@@ -320,7 +320,7 @@ class Handout(Generic[K, V]):
         """The program's form of a record that ``Gathered`` has as it was fetched."""
         return fetched if isinstance(fetched, Record) else self._reads[tp.topic](tp, fetched)
 
-    def renew_ends(self) -> None:
+    def refresh_finished_offsets(self) -> None:
         """Call this before a batch takes its ``ends``: one from before a seek or a reset could cover later batches."""
         if self._ends_drops != self._consumer.drops:
             self._ends_drops = self._consumer.drops
@@ -328,29 +328,29 @@ class Handout(Generic[K, V]):
 
     def drop_outdated(self, gathered: Gathered) -> None:
         """Removes the records from before a seek, a reset or a revocation."""
-        gathered.runs = [run for run in gathered.runs if self._successor(run[0]) is not None]
+        gathered.runs = [run for run in gathered.runs if self._current_position_for(run[0]) is not None]
         gathered.count = sum(len(fetched) for _, fetched, _ in gathered.runs)
 
     def put_back(self, gathered: Gathered) -> None:
         """Makes these records the next ones again."""
         firsts = {at.progress: (at, fetched[0].offset) for at, fetched, _ in reversed(gathered.runs)}
         for position, offset in firsts.values():
-            current = self._successor(position)
+            current = self._current_position_for(position)
             if current is not None and not current.gone and (current.paused or current is not position):
-                self.read_again(current, offset)
+                self.refetch_from(current, offset)
         for position, fetched, records in reversed(gathered.runs):
             if self._chunks and self._chunks[0][0] is position:
                 self._chunks[0][1].extendleft(reversed(fetched))
             else:
                 self._chunks.appendleft((position, deque(fetched), fetched is records, NONE_DEFERRED))
 
-    def read_again(self, before: Position, offset: int) -> Position:
+    def refetch_from(self, before: Position, offset: int) -> Position:
         """Fetches the partition again from ``offset``. Finished records and those handed out keep their state."""
         position = self._consumer.place(before.tp, offset)
-        position.follow(before)
+        position.inherit_state(before)
         return position
 
-    def _successor(self, position: Position) -> Position | None:
+    def _current_position_for(self, position: Position) -> Position | None:
         """This position, or the one that a pause has made of it. None after a seek, a reset or a revocation."""
         current = self._consumer.at(position.tp)
         return current if current is not None and current.progress is position.progress else None

@@ -22,7 +22,7 @@ from .member import Callback, Member
 CLASSIC_ONLY = ("partition_assignment_strategy", "session_timeout_ms", "heartbeat_interval_ms")
 
 
-def member_of(
+def create_member(
     cluster: Cluster,
     consumer: Consumer,
     group: str,

@@ -5,7 +5,7 @@ The usual round of a group's member, for every group protocol::
     NEW -> JOINING -> ASSIGNING -> READING -> DRAINING -> REVOKING -> JOINING -> ...
 
 A consumer without a group stays in READING. Every state may end in CLOSING. ``member.py`` and ``Subscriber`` do the
-I/O: they report events to ``Life.on``, and read ``Life.rules``.
+I/O: they report events to ``Life.on_event``, and read ``Life.rules``.
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ class Life:
         self.losses: int = 0
         self._cancelled_until = float("inf")
 
-    def on(self, event: Event, now: float) -> None:
+    def on_event(self, event: Event, now: float) -> None:
         """Moves to the state that follows this event."""
         before, self.state = self.state, MOVES[self.state].get(event, self.state)
         self.rules = RULES[self.state]
@@ -124,41 +124,41 @@ class Life:
             self._cancelled_until = now + CANCELLED_S
             self.callback_until = min(self.callback_until, self._cancelled_until)
         elif self.waiting:
-            self.on(Event.ASK, now)
+            self.on_event(Event.ASK, now)
 
     @property
     def closing(self) -> bool:
         """Whether ``close`` was called."""
         return self.state in (State.CLOSING, State.CANCELLED, State.CLOSED)
 
-    def asks(self, now: float) -> None:
+    def on_poll_started(self, now: float) -> None:
         """Notes that the program waits for records. Only then may partitions be revoked."""
         self.waiting = True
-        self.on(Event.ASK, now)
+        self.on_event(Event.ASK, now)
 
-    def works(self, now: float) -> None:
+    def on_poll_returned(self, now: float) -> None:
         """Notes that the program's wait has ended, so that it may have records again."""
         self.waiting, self.asked_at = False, now
 
-    def calls(self, callback: str, now: float) -> None:
+    def set_running_callback(self, callback: str, now: float) -> None:
         """Notes that this callback begins; "" that it has ended."""
         self.callback, self.callback_until = callback, min(now + self.limit_s, self._cancelled_until)
 
-    def lost(self) -> None:
+    def on_partitions_lost(self) -> None:
         """Notes that partitions were lost without a revocation."""
         self.losses, self.expelled = self.losses + 1, True
 
-    def absent(self, now: float) -> bool:
+    def is_poll_overdue(self, now: float) -> bool:
         """Whether the program has not asked for a record within the limit."""
         return not self.waiting and now - self.asked_at > self.limit_s
 
-    def overdue(self, now: float) -> str:
+    def reason_to_leave(self, now: float) -> str:
         """Why the member must leave the group now; "" if it may stay."""
         limit = f"max_poll_interval_ms ({self.limit_s * 1000:.0f})"
         if self.callback and now >= self.callback_until:
             if self.callback_until == self._cancelled_until:
                 return f"its callback {self.callback} still runs {CANCELLED_S:g} s after a cancellation"
             return f"its callback {self.callback} has not returned within {limit}"
-        if self.absent(now) and not self.closing:
+        if self.is_poll_overdue(now) and not self.closing:
             return f"the program has not asked for a record within {limit}"
         return ""

@@ -33,12 +33,12 @@ from logeion.wire.errors import (
 from logeion.wire.fields import ZERO_UUID, Struct
 
 from .. import clock
-from ..errors import ClientError, refusal
+from ..errors import ClientError, error_from_code
 from ..instance import REPORT_S, Progress, Seat
 from ..net.cluster import Cluster
-from ..net.retries import advise, backoff_s
-from ..permissions import name_permission, needs_permission
-from ..positions import Position, TopicPartition, are_ids
+from ..net.retries import backoff_s, retry_advice
+from ..permissions import add_missing_permission, needs_permission
+from ..positions import Position, TopicPartition, all_topic_ids_known
 from .classic_membership import ClassicMembership
 from .commits import Commits
 from .consumer import Consumer
@@ -46,7 +46,7 @@ from .consumer_membership import ConsumerMembership
 from .group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets
 from .life import Event, Life, State
 from .starts import Starts
-from .tasks import begin, cancel, result_of
+from .tasks import await_shielded, cancel_and_wait, start_task
 
 LAST_COMMIT_S, LEAVE_S = 3.0, 2.0
 # How long the commit before a revocation may take: the other members wait for it.
@@ -142,11 +142,11 @@ class Member(abc.ABC):
     def start(self) -> None:
         """Joins the group, in the background."""
         _members[id(self)] = self
-        self.on(Event.START)
-        self._task = asyncio.create_task(self._live())
-        self._task.add_done_callback(self._ended)
+        self.on_event(Event.START)
+        self._task = asyncio.create_task(self._run_membership_loop())
+        self._task.add_done_callback(self._on_task_done)
         if self._seat is not None:
-            self._reporting = asyncio.create_task(self._report(self._seat.progress))
+            self._reporting = asyncio.create_task(self._report_liveness(self._seat.progress))
         self.on_start(self)
 
     def find_siblings(self) -> list[Member]:
@@ -168,7 +168,7 @@ class Member(abc.ABC):
         """Whether ``close`` or the end of the event loop has cancelled the member's task."""
         return self._task is not None and self._task.cancelling() > 0
 
-    async def _report(self, progress: Progress) -> None:
+    async def _report_liveness(self, progress: Progress) -> None:
         """From the first join on, tells the runner whenever the program's loop has asked for records."""
         while not self._membership.stable:
             await clock.sleep(REPORT_S / 5)
@@ -179,7 +179,7 @@ class Member(abc.ABC):
                 progress.alive()
             await clock.sleep(REPORT_S)
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (cause := task.exception()) is not None:
             error = LogeionError(f"the group membership stopped: {cause!r}")
             error.__cause__ = cause  # usually an error in a callback: the traceback shows where
@@ -187,44 +187,44 @@ class Member(abc.ABC):
 
     def _fail(self, error: LogeionError) -> None:
         self._consumer.fail(error)
-        self.on(Event.FAIL)
+        self.on_event(Event.FAIL)
 
-    def on(self, event: Event) -> None:
+    def on_event(self, event: Event) -> None:
         """Reports this event to ``life``."""
-        self.life.on(event, clock.now())
-        self._wake()
+        self.life.on_event(event, clock.now())
+        self._notify_state_changed()
 
-    def _wake(self, _: object = None) -> None:
+    def _notify_state_changed(self, _: object = None) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
 
-    async def _change(self, until: float | None = None) -> None:
+    async def _wait_for_state_change(self, until: float | None = None) -> None:
         """Waits until the state may have changed, or until that time."""
         with contextlib.suppress(TimeoutError):
             async with clock.timeout_at(until):
                 await self._changed.wait()
 
     @contextlib.contextmanager
-    def program_waits(self) -> Iterator[None]:
+    def while_polling(self) -> Iterator[None]:
         """A block in which the program has no unfinished record, so that partitions may be revoked."""
         before = self.life.state
-        self.life.asks(clock.now())
+        self.life.on_poll_started(clock.now())
         if self.life.state is not before:
-            self._wake()
+            self._notify_state_changed()
         try:
             yield
         finally:
-            self.life.works(clock.now())
+            self.life.on_poll_returned(clock.now())
 
-    async def readable(self) -> None:
-        """Waits until no partitions are being given up. Call it inside ``program_waits``."""
+    async def wait_until_readable(self) -> None:
+        """Waits until no partitions are being given up. Call it inside ``while_polling``."""
         while self.life.rules.holds_reads:
-            await self._change()
+            await self._wait_for_state_change()
 
     def subscribe(self, topics: Iterable[str]) -> None:
         """Asks the group for these topics from now on."""
         self._membership.subscribe(topics)
-        self._wake()
+        self._notify_state_changed()
 
     @property
     def in_callback(self) -> bool:
@@ -236,7 +236,7 @@ class Member(abc.ABC):
         """Makes a static member leave the group when it is closed, so that the others need not wait for it."""
         self._leaves = True
 
-    def keep_uncommitted(self) -> None:
+    def disable_auto_commit(self) -> None:
         """Turns off all automatic commits, including that of ``close``."""
         self._auto_commit = False
 
@@ -251,7 +251,7 @@ class Member(abc.ABC):
         return self._membership.group
 
     @property
-    def session_advice(self) -> str:
+    def session_timeout_hint(self) -> str:
         """What to do if the program itself has kept the heartbeats back."""
         setting = "the broker's group.consumer.session.timeout.ms"
         if isinstance(self._membership, ClassicMembership):
@@ -272,7 +272,7 @@ class Member(abc.ABC):
         partitions are dropped after it. A record that is finished after its partition was lost is not committed: that
         would overwrite the new owner's offset. Nor is a record of a topic that was deleted and created again.
         """
-        if news := self.uncommitted(ends):
+        if news := self.uncommitted_offsets(ends):
             for position, offset in news.items():
                 position.progress.begin_commit(offset)
             offsets = {at.tp: CommittedOffset(offset, "", at.epoch_before(offset)) for at, offset in news.items()}
@@ -280,26 +280,28 @@ class Member(abc.ABC):
             for position, offset in news.items():
                 position.progress.end_commit(offset)
 
-    def uncommitted(self, ends: Mapping[TopicPartition, int] | None = None) -> dict[Position, int]:
+    def uncommitted_offsets(self, ends: Mapping[TopicPartition, int] | None = None) -> dict[Position, int]:
         """The offsets that ``commit`` would commit now."""
         found = {}
         for position in self._consumer.positions:
             tp, progress = position.tp, position.progress
-            offset = progress.committable_to(ends[tp]) if ends and tp in ends else progress.committable
-            if 0 <= offset != progress.committed and self._cluster.metadata.is_still(tp.topic, position.topic_id):
+            offset = progress.committable_offset_up_to(ends[tp]) if ends and tp in ends else progress.committable_offset
+            if 0 <= offset != progress.committed and self._cluster.metadata.topic_still_has_id(
+                tp.topic, position.topic_id
+            ):
                 found[position] = offset
         return found
 
     @staticmethod
-    def note_chosen(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
-        """Tells the group's members in this process of committed offsets, so that ``standing`` repeats them."""
+    def on_external_commit(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
+        """Tells the group's members in this process of committed offsets, so that ``offsets_to_recommit`` repeats them."""
         for member in _find_members(cluster, group):
             for tp, offset in offsets.items():
                 if (position := member._consumer.at(tp)) is not None:
                     position.progress.stored = offset.offset, offset.metadata, offset.leader_epoch
                     position.progress.sought = -1
 
-    def standing(self) -> dict[TopicPartition, CommittedOffset]:
+    def offsets_to_recommit(self) -> dict[TopicPartition, CommittedOffset]:
         """The commit that changes nothing, for each partition with a valid position."""
         known = self._cluster.metadata
         return {
@@ -307,13 +309,13 @@ class Member(abc.ABC):
                 *(at.progress.stored or (at.progress.settled, "", at.epoch_before(at.progress.settled)))
             )
             for at in self._consumer.positions
-            if not isinstance(at.error, OffsetOutOfRangeError) and known.is_still(at.tp.topic, at.topic_id)
+            if not isinstance(at.error, OffsetOutOfRangeError) and known.topic_still_has_id(at.tp.topic, at.topic_id)
         }
 
     def commit_offsets(
         self, offsets: Mapping[TopicPartition, CommittedOffset], deadline_s: float | None = None, *, merge: bool = False
     ) -> asyncio.Task[None]:
-        """Commits these offsets, whether the records before them are finished or not; see ``Commits.add``.
+        """Commits these offsets, whether the records before them are finished or not; see ``Commits.queue_commit``.
 
         An offset belongs to the topic that is being read at the call. It is dropped if another topic has taken that
         name, as the old topic's committed offsets are.
@@ -322,7 +324,9 @@ class Member(abc.ABC):
         for tp, offset in offsets.items():
             position = self._consumer.at(tp)
             news[tp] = _Wanted(offset, position, "" if position is None else position.topic_id, self._drops[tp])
-        return self.commits.add(news, self._cluster.deadline_s if deadline_s is None else deadline_s, merge=merge)
+        return self.commits.queue_commit(
+            news, self._cluster.deadline_s if deadline_s is None else deadline_s, merge=merge
+        )
 
     async def _send_commit(self, news: Mapping[TopicPartition, _Wanted], deadline_s: float) -> None:
         known = self._cluster.metadata
@@ -338,26 +342,28 @@ class Member(abc.ABC):
 
         what = f"a commit of group {self._membership.group!r}"
 
-        async def attempt() -> None:
+        async def try_commit() -> None:
             # Also if a partition has come back: another member may have committed a later offset meanwhile.
             if self._expelled or any(self._drops[tp] != wanted.drops for tp, wanted in news.items()):
                 raise IllegalGenerationError(f"{what}: a rebalance has taken the partitions from the consumer")
             # Decided for each attempt: the topic may be gone by now.
-            doubtful = [(name, its_id) for name, its_id in topics if its_id and not known.is_still(name, its_id)]
+            doubtful = [
+                (name, its_id) for name, its_id in topics if its_id and not known.topic_still_has_id(name, its_id)
+            ]
             if valid := {key: rows for key, rows in topics.items() if key not in doubtful}:
                 await self._commit_once(valid)
             for name, topic_id in doubtful:
                 if (await self._cluster.topic(name)).topic_id == topic_id:
                     raise UnknownTopicOrPartitionError(f"commit of {name}: a broker did not know the topic")
 
-        async def ask() -> None:
+        async def commit_across_rebalances() -> None:
             for tries in itertools.count(1):
                 generation, joining = self._membership.generation, self._is_joining
                 try:
-                    return await attempt()
+                    return await try_commit()
                 except StaleMemberEpochError:
                     if self._membership.generation == generation:
-                        await self._beat()
+                        await self._heartbeat_after_pending()
                     if self._membership.generation == generation:
                         raise
                 except (RebalanceInProgressError, IllegalGenerationError):
@@ -367,7 +373,7 @@ class Member(abc.ABC):
                         raise
                 await clock.sleep(backoff_s(tries))
 
-        await self._cluster.retrying(ask, what=what, deadline_s=deadline_s)
+        await self._cluster.retrying(commit_across_rebalances, what=what, deadline_s=deadline_s)
         for wanted in news.values():
             if wanted.position is not None:
                 wanted.position.progress.sought = -1
@@ -389,17 +395,19 @@ class Member(abc.ABC):
                 for (name, topic_id), rows in topics.items()
             ],
         )
-        answer = await self._ask(OFFSET_COMMIT, request, by_id=are_ids(names), purpose=self._commit_purpose)
+        answer = await self._call_coordinator(
+            OFFSET_COMMIT, request, by_id=all_topic_ids_known(names), purpose=self._commit_purpose
+        )
         for topic in cast(apis.OffsetCommitResponse, answer).topics:
             for partition in topic.partitions:
                 if partition.error_code:
                     name = topic.name or names.get(topic.topic_id, topic.topic_id)
-                    error = refusal(partition.error_code, f"commit of {name}[{partition.partition_index}]")
-                    if self._membership_moved(error):
+                    error = error_from_code(partition.error_code, f"commit of {name}[{partition.partition_index}]")
+                    if self._has_coordinator_moved(error):
                         self._coordinator = None
-                    raise name_permission(error, "READ", topic=name, group=self._membership.group)
+                    raise add_missing_permission(error, "READ", topic=name, group=self._membership.group)
 
-    def _membership_moved(self, error: KafkaError) -> bool:
+    def _has_coordinator_moved(self, error: KafkaError) -> bool:
         return error.name in ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE")
 
     # Closing
@@ -409,35 +417,37 @@ class Member(abc.ABC):
 
         If it is cancelled, another call does the rest.
         """
-        self.on(Event.CLOSE)
+        self.on_event(Event.CLOSE)
         failure = None
         if self._task is not None:
-            await cancel(self._task, self._reporting)
+            await cancel_and_wait(self._task, self._reporting)
             # Each step has its own time limit, so that a step without an answer does not prevent the next one.
-            with self._heartbeats():
+            with self._background_heartbeats():
                 if self._auto_commit:
-                    await self._within(LAST_COMMIT_S, self._last_commit(), "its last positions may not be committed")
-                failure = await self._last_callbacks()
+                    await self._run_close_step(
+                        LAST_COMMIT_S, self._commit_on_close(), "its last positions may not be committed"
+                    )
+                failure = await self._run_closing_callbacks()
                 await self.commits.wait(LAST_COMMIT_S)
-            await cancel(self._joining, self._beating, self._leaving)
+            await cancel_and_wait(self._joining, self._beating, self._leaving)
             # If the coordinator cannot be reached, it removes this member when the session times out.
-            await self._within(LEAVE_S, self._leave(), "the coordinator may not know that it has left")
+            await self._run_close_step(LEAVE_S, self._leave(), "the coordinator may not know that it has left")
             self._task = None
         self._cluster.release(self._purpose)
         self._cluster.release(self._commit_purpose)
         if self._seat is not None:
             self._seat.close()
         if isinstance(failure, LogeionError):
-            self._warn(f"its callback failed: {failure}")
+            self._warn_on_close(f"its callback failed: {failure}")
         elif failure is not None:
             raise failure
 
-    async def _last_commit(self) -> None:
-        if self._joining is not None and self._joining.cancelled() and self.uncommitted():
+    async def _commit_on_close(self) -> None:
+        if self._joining is not None and self._joining.cancelled() and self.uncommitted_offsets():
             self._begin_join()  # the end of ``asyncio.run`` has cancelled it, and the group may be a generation further
         await self.commit()
 
-    async def _last_callbacks(self) -> BaseException | None:
+    async def _run_closing_callbacks(self) -> BaseException | None:
         """Ends the callback that runs, and tells the program of the partitions that it still has. Returns the error."""
         last = "on_lost" if self._expelled else "on_revoked"
         running = None if self.in_callback else self._callback  # a callback may be the caller of ``close``
@@ -446,7 +456,7 @@ class Member(abc.ABC):
                 running.cancel()
                 if self._callbacks[last] is None:
                     return None
-            if not await self._ends_in_time(running):
+            if not await self._wait_for_callback(running):
                 return None
             if not running.cancelled() and running.exception() is not None:
                 return running.exception()
@@ -455,48 +465,48 @@ class Member(abc.ABC):
         if (told is not None and not rest) or (task := self._begin_callback(last, rest)) is None:
             return None
         self._revoked = set(self._consumer.assignment)
-        return task.exception() if await self._ends_in_time(task) else None
+        return task.exception() if await self._wait_for_callback(task) else None
 
-    async def _ends_in_time(self, callback: asyncio.Task[None]) -> bool:
+    async def _wait_for_callback(self, callback: asyncio.Task[None]) -> bool:
         while not callback.done():
-            if why := self.life.overdue(clock.now() + clock.EARLY_S):
-                self._warn(why)
+            if why := self.life.reason_to_leave(clock.now() + clock.EARLY_S):
+                self._warn_on_close(why)
                 callback.cancel()
                 return False
-            await self._change(self.life.callback_until)
+            await self._wait_for_state_change(self.life.callback_until)
         return True
 
-    async def _within(self, limit_s: float, step: Coroutine[Any, Any, None], what: str) -> None:
+    async def _run_close_step(self, limit_s: float, step: Coroutine[Any, Any, None], what: str) -> None:
         try:
             async with clock.timeout(limit_s):
                 await step
         except (LogeionError, TimeoutError) as error:
-            self._warn(f"{what}: {str(error) or f'not done within {limit_s:g} s'}")
+            self._warn_on_close(f"{what}: {str(error) or f'not done within {limit_s:g} s'}")
 
-    def _warn(self, what: str) -> None:
+    def _warn_on_close(self, what: str) -> None:
         log.warning("a member of group %r was closed, and %s", self._membership.group, what)
 
     # The main task
 
-    async def _live(self) -> None:
+    async def _run_membership_loop(self) -> None:
         while not self._membership.topics:
-            await self._change()
-        await self._wait_for_forgotten()
+            await self._wait_for_state_change()
+        await self._wait_for_predecessor()
         while self.life.state is not State.FAILED and not self.life.closing:
             try:
                 if self.life.state is State.LOSING:
-                    await self._lose()
-                await self._starts.look(self._first_topics)
+                    await self._drop_lost_partitions()
+                await self._starts.record_initial_partitions(self._first_topics)
                 self._first_topics = ()
-                await self._round()
+                await self._run_membership_round()
             except _InterruptedError:
                 pass
             except LogeionError as error:
-                if self._refused(error):
+                if self._on_request_failed(error):
                     await clock.sleep(backoff_s(self._tries))
-                self.on(Event.JOIN)
+                self.on_event(Event.JOIN)
 
-    async def _wait_for_forgotten(self) -> None:
+    async def _wait_for_predecessor(self) -> None:
         """A predecessor with the same instance id must commit and leave first, or one would fence the other."""
         if (instance_id := self._membership.instance_id) is None:
             return
@@ -506,38 +516,40 @@ class Member(abc.ABC):
                 while other.life.state is not State.CLOSED and clock.now() < until:
                     await clock.sleep(0.02)
 
-    def _refused(self, error: LogeionError) -> bool:
+    def _on_request_failed(self, error: LogeionError) -> bool:
         """Acts on the error of a request. Returns whether to wait, and then repeat the request."""
         if not isinstance(error, KafkaError):
-            meaning = "again" if advise(error).retry else "fatal"
+            meaning = "again" if retry_advice(error).retry else "fatal"
         elif self._seat is not None and isinstance(error, UnreleasedInstanceIdError):
             # The runner could not release the id of this instance's last member. That session will end.
             meaning = "again"
             if not self._tries:
                 log.warning("a member of group %r waits for its predecessor: %s", self._membership.group, error)
         else:
-            meaning = self._membership.refused(error)
+            meaning = self._membership.on_coordinator_error(error)
         if meaning == "fatal":
             self._fail(error)
         elif meaning == "lost":
-            self._expel(self.life.overdue(clock.now()) or self._silence or f"the coordinator has removed it: {error}")
+            self._mark_expelled(
+                self.life.reason_to_leave(clock.now()) or self._silence or f"the coordinator has removed it: {error}"
+            )
         elif meaning not in ("rejoin", "behind"):
-            self._unheard()
+            self._on_request_lost()
             self._tries += 1
             self._coordinator = None
             return True
         return False
 
     @abc.abstractmethod
-    async def _round(self) -> None:
-        """Joins the group, or stays in it, until something changes. Raises LogeionError, for ``_refused``."""
+    async def _run_membership_round(self) -> None:
+        """Joins the group, or stays in it, until something changes. Raises LogeionError, for ``_on_request_failed``."""
 
     @abc.abstractmethod
     async def _join(self) -> None:
         """Gets this member's next assignment. Raises LogeionError."""
 
     @abc.abstractmethod
-    async def _send_beat(self) -> None:
+    async def _send_heartbeat(self) -> None:
         """Sends a heartbeat to the coordinator. Raises LogeionError."""
 
     @abc.abstractmethod
@@ -545,16 +557,16 @@ class Member(abc.ABC):
         """Tells the coordinator that this member leaves the group."""
 
     @abc.abstractmethod
-    def _unheard(self) -> None:
+    def _on_request_lost(self) -> None:
         """Notes that the last request may not have arrived."""
 
     @abc.abstractmethod
-    async def final_assignment(self) -> list[TopicPartition] | None:
+    async def fetch_stable_assignment(self) -> list[TopicPartition] | None:
         """This member's partitions as the coordinator has them; None while partitions move. Raises LogeionError."""
 
     def _begin_join(self) -> asyncio.Task[None]:
         """Joins in a task that ``close`` leaves running: its commit may need the next generation."""
-        self._joining = begin(self._join())
+        self._joining = start_task(self._join())
         return self._joining
 
     async def _commit_when_due(self) -> None:
@@ -565,19 +577,19 @@ class Member(abc.ABC):
                 # This task also sends the heartbeats. A slow commit is therefore given up until the next time: a long
                 # wait for the coordinator could end the session.
                 if self._auto_commit:
-                    await self.commit(max(self._beat_s, 1.0))
+                    await self.commit(max(self._heartbeat_interval_s, 1.0))
             except LogeionError as error:
-                if not advise(error).retry:
+                if not retry_advice(error).retry:
                     raise
                 log.info("a commit of group %r failed and will be repeated: %s", self._membership.group, error)
 
-    async def _read_until_beat(self) -> None:
+    async def _commit_until_heartbeat_due(self) -> None:
         """Commits when that is due, until the next heartbeat is."""
-        self.on(Event.SETTLE)
+        self.on_event(Event.SETTLE)
         while True:
             await clock.sleep(max(min(self._beat_at, self._commit_at) - clock.now(), 0.01))
             await self._commit_when_due()
-            if await self._left_as_overdue():
+            if await self._leave_if_overdue():
                 raise _InterruptedError
             if clock.now() + clock.EARLY_S >= self._beat_at:
                 return
@@ -585,120 +597,122 @@ class Member(abc.ABC):
     # Heartbeats
 
     @property
-    def _beat_s(self) -> float:
+    def _heartbeat_interval_s(self) -> float:
         """Seconds between heartbeats: the coordinator's value if it sets one."""
         return self._heartbeat_s
 
-    async def _beat(self) -> None:
+    async def _heartbeat_after_pending(self) -> None:
         """Sends a heartbeat, after any that is under way. Raises LogeionError."""
         while self._beating is not None and not self._beating.done():
             await asyncio.wait([self._beating])
         if not self._expelled:
-            task = self._beating = begin(self._timed_beat())
+            task = self._beating = start_task(self._send_timed_heartbeat())
             await asyncio.wait([task])
             if not task.cancelled():
                 return task.result()
         raise IllegalGenerationError(f"the consumer is not a member of group {self._membership.group!r} any more")
 
-    async def _timed_beat(self) -> None:
+    async def _send_timed_heartbeat(self) -> None:
         began = clock.now()
-        if not self._silence and began - self._heard_at > 2 * max(self._beat_s, 0.25):
-            self._silence = f"it has sent no heartbeat for {began - self._heard_at:.1f} s; {self.session_advice}"
+        if not self._silence and began - self._heard_at > 2 * max(self._heartbeat_interval_s, 0.25):
+            self._silence = f"it has sent no heartbeat for {began - self._heard_at:.1f} s; {self.session_timeout_hint}"
         try:
-            await self._send_beat()
+            await self._send_heartbeat()
         except RebalanceInProgressError:
-            self._heard(began)
+            self._on_session_renewed(began)
             raise
         except BaseException as error:
-            self._unheard()
-            if advise(error).retry:
+            self._on_request_lost()
+            if retry_advice(error).retry:
                 self._silence = f"its heartbeats have not reached the coordinator: {error}"
             raise
         finally:
-            self._beat_at = clock.now() + self._beat_s
-        self._heard(began)
+            self._beat_at = clock.now() + self._heartbeat_interval_s
+        self._on_session_renewed(began)
 
-    def _heard(self, at: float) -> None:
+    def _on_session_renewed(self, at: float) -> None:
         self._heard_at, self._silence, self._tries = at, "", 0
-        self._beat_at = clock.now() + self._beat_s
+        self._beat_at = clock.now() + self._heartbeat_interval_s
 
     @contextlib.contextmanager
-    def _heartbeats(self) -> Iterator[None]:
+    def _background_heartbeats(self) -> Iterator[None]:
         """A block that may take long. Heartbeats go on during it, until ``life`` finds the program overdue."""
-        task = asyncio.create_task(self._keep_beating())
-        task.add_done_callback(self._ended)
+        task = asyncio.create_task(self._run_heartbeat_loop())
+        task.add_done_callback(self._on_task_done)
         try:
             yield
         finally:
             task.cancel()
 
-    async def _keep_beating(self) -> None:
+    async def _run_heartbeat_loop(self) -> None:
         while self.life.rules.heartbeats:
             await clock.sleep(max(self._beat_at - clock.now(), 0.01))
             if self._is_joining or self._membership.generation <= 0:
-                self._beat_at = clock.now() + self._beat_s
-            elif self.life.closing or not await self._left_as_overdue():
+                self._beat_at = clock.now() + self._heartbeat_interval_s
+            elif self.life.closing or not await self._leave_if_overdue():
                 try:
-                    await self._beat()
+                    await self._heartbeat_after_pending()
                 except LogeionError as error:
                     if self.life.closing:
-                        self._coordinator = None if advise(error).retry else self._coordinator
-                    elif self._refused(error):
+                        self._coordinator = None if retry_advice(error).retry else self._coordinator
+                    elif self._on_request_failed(error):
                         self._beat_at = clock.now() + backoff_s(self._tries)
 
-    async def _left_as_overdue(self) -> bool:
+    async def _leave_if_overdue(self) -> bool:
         """Leaves the group if the program or a callback takes too long, so that other members get the partitions."""
-        if self.life.overdue(clock.now()):
-            await self._commit_before_giving_up()
-        if not (why := self.life.overdue(clock.now())):
+        if self.life.reason_to_leave(clock.now()):
+            await self._commit_before_revoke()
+        if not (why := self.life.reason_to_leave(clock.now())):
             return False
-        self._expel(why)
-        self._leaving = begin(self._drop_out(why))
+        self._mark_expelled(why)
+        self._leaving = start_task(self._leave_and_reset(why))
         return True
 
-    async def _drop_out(self, why: str) -> None:
-        await cancel(self._beating)
+    async def _leave_and_reset(self, why: str) -> None:
+        await cancel_and_wait(self._beating)
         self.leave_reason = why
         try:
             async with clock.timeout(LEAVE_S):  # otherwise the session times out
                 await self._leave()
         finally:
             self.leave_reason = ""
-            self._membership.forget()
+            self._membership.reset_membership()
 
-    def _expel(self, why: str) -> None:
+    def _mark_expelled(self, why: str) -> None:
         if self._consumer.assignment and not self._expelled:
-            self.life.lost()
+            self.life.on_partitions_lost()
             log.warning("a member of group %r lost its partitions: %s", self._membership.group, why)
         self._expelled = True
-        self.on(Event.EXPEL)
+        self.on_event(Event.EXPEL)
 
-    def _expect(self, state: State) -> None:
+    def _require_state(self, state: State) -> None:
         """Ends the round if the heartbeats' task has changed the state."""
         if self.life.state is not state:
             raise _InterruptedError
 
     # Partitions
 
-    async def _give_up(self, partitions: list[TopicPartition]) -> None:
+    async def _revoke_partitions(self, partitions: list[TopicPartition]) -> None:
         if not partitions:
             return
-        self.on(Event.REVOKE)
-        with self._heartbeats():
+        self.on_event(Event.REVOKE)
+        with self._background_heartbeats():
             while self.life.state is State.DRAINING:
-                await self._change()
-            self._expect(State.REVOKING)
-            await self._commit_before_giving_up()
-            self._expect(State.REVOKING)
+                await self._wait_for_state_change()
+            self._require_state(State.REVOKING)
+            await self._commit_before_revoke()
+            self._require_state(State.REVOKING)
             self._revoked = set(partitions)
-            await self._call_back("on_revoked", partitions)
+            await self._run_rebalance_callback("on_revoked", partitions)
             await self.commits.wait(GIVE_UP_S)
-            self._expect(State.REVOKING)
-        self.life.controls.revoked(filter(None, map(self._consumer.at, partitions)), self._membership.generation)
-        self._forget(partitions)
-        self.on(Event.RELEASE)
+            self._require_state(State.REVOKING)
+        self.life.controls.on_partitions_revoked(
+            filter(None, map(self._consumer.at, partitions)), self._membership.generation
+        )
+        self._unassign_partitions(partitions)
+        self.on_event(Event.RELEASE)
 
-    async def _commit_before_giving_up(self) -> None:
+    async def _commit_before_revoke(self) -> None:
         try:
             if self._auto_commit:
                 await self.commit(GIVE_UP_S)
@@ -706,99 +720,101 @@ class Member(abc.ABC):
             group = self._membership.group
             log.warning("a member of group %r gives up partitions whose records will be read again: %s", group, error)
 
-    async def _lose(self) -> None:
+    async def _drop_lost_partitions(self) -> None:
         if self._leaving is not None:
             await asyncio.wait([self._leaving])
-        await cancel(self._beating)  # its answer must not count for the next membership
+        await cancel_and_wait(self._beating)  # its answer must not count for the next membership
         gone = self._consumer.assignment
-        self._forget(gone)
+        self._unassign_partitions(gone)
         self._expelled = False
         if gone:
             self._revoked = set()
-            await self._call_back("on_lost", gone)
+            await self._run_rebalance_callback("on_lost", gone)
             self._revoked = None
         # Joining now would make the others rebalance for a member that does not read.
-        self.on(Event.ABSENT if self.life.absent(clock.now()) else Event.RELEASE)
+        self.on_event(Event.ABSENT if self.life.is_poll_overdue(clock.now()) else Event.RELEASE)
         while self.life.state is State.AWAY:
-            await self._change()
+            await self._wait_for_state_change()
 
-    def _forget(self, partitions: list[TopicPartition]) -> None:
-        self._membership.released(partitions)
+    def _unassign_partitions(self, partitions: list[TopicPartition]) -> None:
+        self._membership.on_partitions_released(partitions)
         self._drops.update(partitions)
         self._revoked = None
         for tp in partitions:
             position, earlier = self._consumer.at(tp), self.given_up.get(tp)
             self._consumer.drop(tp)
-            if earlier is not None and earlier.progress.ahead:
+            if earlier is not None and earlier.progress.has_uncommitted_records:
                 continue
             if position is not None and position.next_record > position.progress.settled:
                 position.batches.clear()
                 self.given_up[tp] = position
         self._consumer.release(partitions)
 
-    def _missing(self) -> list[TopicPartition]:
+    def _partitions_to_start(self) -> list[TopicPartition]:
         """Partitions that this member owns and does not read yet: new ones, and those that failed to start before."""
         reading = set(self._consumer.assignment) - self._consumer.held
         return [tp for tp in self._membership.owned if tp not in reading]
 
-    def _surplus(self) -> list[TopicPartition]:
+    def _partitions_no_longer_owned(self) -> list[TopicPartition]:
         """Partitions that this member reads and no longer owns."""
         owned = set(self._membership.owned)
         return [tp for tp in self._consumer.assignment if tp not in owned]
 
-    async def _take_up(self, partitions: list[TopicPartition]) -> None:
-        self.on(Event.ASSIGN)
-        with self._heartbeats():
+    async def _assign_partitions(self, partitions: list[TopicPartition]) -> None:
+        self.on_event(Event.ASSIGN)
+        with self._background_heartbeats():
             # No record is handed out before ``on_assigned`` has run, because it may seek.
             if new := [tp for tp in partitions if self._consumer.at(tp) is None]:
-                await self._starts.place(new, await self._committed(new), self._membership.generation)
-            self._expect(State.ASSIGNING)
+                await self._starts.assign_at_start_offsets(
+                    new, await self._fetch_committed_offsets(new), self._membership.generation
+                )
+            self._require_state(State.ASSIGNING)
             self.life.expelled = False
-            await self._call_back("on_assigned", partitions)
-            self._expect(State.ASSIGNING)
+            await self._run_rebalance_callback("on_assigned", partitions)
+            self._require_state(State.ASSIGNING)
         self._consumer.release(partitions)
-        self.on(Event.SETTLE)
+        self.on_event(Event.SETTLE)
 
-    async def _committed(self, partitions: list[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
+    async def _fetch_committed_offsets(self, partitions: list[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
         """The committed offsets of these partitions. Waits for unfinished transactions that commit some of them."""
         while True:
             try:
-                group, limit_s = self._membership.group, self._beat_s
+                group, limit_s = self._membership.group, self._heartbeat_interval_s
                 return await self._offsets.committed(group, partitions, stable=True, deadline_s=limit_s)
             except UnstableOffsetCommitError as error:
                 log.info("%s; trying again: %s", self._membership.group, error)
-                self._expect(State.ASSIGNING)
+                self._require_state(State.ASSIGNING)
                 if not self._membership.stable:
-                    self.on(Event.JOIN)
+                    self.on_event(Event.JOIN)
                     raise _InterruptedError from None
 
     # Callbacks
 
-    async def _call_back(self, name: str, partitions: list[TopicPartition]) -> None:
+    async def _run_rebalance_callback(self, name: str, partitions: list[TopicPartition]) -> None:
         if (task := self._begin_callback(name, partitions)) is not None:
-            await result_of(task)
+            await await_shielded(task)
 
     def _begin_callback(self, name: str, partitions: list[TopicPartition]) -> asyncio.Task[None] | None:
         if (callback := self._callbacks[name]) is None:
             return None
 
-        async def call() -> None:
+        async def run_callback() -> None:
             _callback_task.set(asyncio.current_task())
             result = callback(partitions)
             if inspect.isawaitable(result):
                 await result
 
-        self.life.calls(name, clock.now())
-        self._callback = begin(call())
-        self._callback.add_done_callback(self._called)
+        self.life.set_running_callback(name, clock.now())
+        self._callback = start_task(run_callback())
+        self._callback.add_done_callback(self._on_callback_done)
         return self._callback
 
-    def _called(self, task: asyncio.Task[None]) -> None:
+    def _on_callback_done(self, task: asyncio.Task[None]) -> None:
         if task is self._callback:
-            self.life.calls("", clock.now())
-            self._wake()
+            self.life.set_running_callback("", clock.now())
+            self._notify_state_changed()
 
-    async def _ask(
+    async def _call_coordinator(
         self, api_key: int, request: Struct, timeout_s: float | None = None, *, by_id: bool = False, purpose: str = ""
     ) -> Struct:
         if (node := self._coordinator) is None:

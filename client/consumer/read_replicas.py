@@ -17,11 +17,11 @@ class ReadReplicas:
         # The follower, the epoch of the leader that named it, and the end of the lease.
         self._named: dict[TopicPartition, tuple[int, int, float]] = {}
 
-    def name(self, position: Position, node: int, now: float) -> None:
+    def set_preferred_replica(self, position: Position, node: int, now: float) -> None:
         """The leader sends this position's fetches to ``node``."""
         self._named[position.tp] = (node, position.leader_epoch, now + LEASE_S)
 
-    def choose(self, position: Position, leader: int, now: float) -> int:
+    def choose_fetch_node(self, position: Position, leader: int, now: float) -> int:
         """The node to ask next. Only the leader can tell whether its log holds what was read."""
         named = self._named.get(position.tp)
         if named is None:
@@ -32,7 +32,7 @@ class ReadReplicas:
             return leader
         return node
 
-    def forget(self, partitions: Iterable[TopicPartition]) -> None:
+    def clear_preferred_replicas(self, partitions: Iterable[TopicPartition]) -> None:
         """Read these partitions from their leaders again."""
         for tp in partitions:
             self._named.pop(tp, None)

@@ -10,8 +10,8 @@ from logeion.wire import apis
 from logeion.wire.errors import KafkaError, OffsetOutOfRangeError, UnsupportedVersionError, for_code
 
 from ..net.cluster import Cluster
-from ..net.retries import advise
-from ..permissions import name_permission
+from ..net.retries import retry_advice
+from ..permissions import add_missing_permission
 from ..positions import Position, TopicPartition
 
 OFFSET_FOR_LEADER_EPOCH = 23
@@ -35,12 +35,12 @@ class Resets:
         self._find = find
         self.ready: dict[Position, Position] = {}
 
-    def take(self) -> list[tuple[Position, Position]]:
+    def pop_ready_resets(self) -> list[tuple[Position, Position]]:
         """Empties ``ready`` and returns its (position, replacement) pairs."""
         moves, self.ready = list(self.ready.items()), {}
         return moves
 
-    async def settle(self, node: int, positions: Iterable[Position], purpose: str) -> None:
+    async def validate_positions(self, node: int, positions: Iterable[Position], purpose: str) -> None:
         """Finds out whether this leader's log holds what was read, and resets positions where it does not.
 
         Raises LogeionError if that is still unknown; then call it again.
@@ -48,23 +48,23 @@ class Resets:
         doubtful = []
         for position in positions:
             if position.remade:
-                await self._made_again(position)
+                await self._reset_for_recreated_topic(position)
             else:
                 doubtful.append(position)
         if doubtful:
-            await self._compare(node, doubtful, purpose)
+            await self._check_log_truncation(node, doubtful, purpose)
 
-    async def _made_again(self, position: Position) -> None:
+    async def _reset_for_recreated_topic(self, position: Position) -> None:
         tp = position.tp
-        reason = f"{_name(tp)}: the topic was deleted and created again"
+        reason = f"{_format_partition(tp)}: the topic was deleted and created again"
         if position.next_record > 0 and self._policy == "none":
             position.error = OffsetOutOfRangeError(f"{reason}; offset {position.next_record} belongs to the old topic")
             return
         # From the start, even if the policy is "latest": all records of the new topic are new to the consumer.
         offset = (await self._find(tp.topic, [tp.partition], EARLIEST))[tp.partition]
-        self._move(position, Position(tp, offset, _sooner(position.stop_at, offset)), reason)
+        self._queue_reset(position, Position(tp, offset, _clamp_stop_offset(position.stop_at, offset)), reason)
 
-    async def _compare(self, node: int, positions: list[Position], purpose: str) -> None:
+    async def _check_log_truncation(self, node: int, positions: list[Position], purpose: str) -> None:
         asked = {position.tp: (position, position.next_fetch) for position in positions}
         topics: dict[str, list[apis.OffsetForLeaderPartition]] = {}
         for tp, (position, offset) in asked.items():
@@ -91,27 +91,27 @@ class Resets:
                 if position.gone or position.next_fetch != offset:
                     continue
                 if partition.error_code:
-                    error = name_permission(
+                    error = add_missing_permission(
                         for_code(partition.error_code)(
-                            f"{_name(position.tp)}: the leader cannot compare its log with the records that were read"
+                            f"{_format_partition(position.tp)}: the leader cannot compare its log with the records that were read"
                         ),
                         "READ",
                         topic=position.tp.topic,
                     )
-                    if advise(error).retry:
+                    if retry_advice(error).retry:
                         trouble = error
                     else:
                         position.error = error
                     continue
-                await self._compared(position, partition.end_offset if partition.leader_epoch >= 0 else -1)
+                await self._on_epoch_end_offset(position, partition.end_offset if partition.leader_epoch >= 0 else -1)
         if trouble is not None:
             raise trouble
 
-    async def _compared(self, position: Position, end: int) -> None:
-        if position.compared(end):
+    async def _on_epoch_end_offset(self, position: Position, end: int) -> None:
+        if position.validate_against_leader(end):
             return
         tp, read = position.tp, position.next_record
-        reason = f"{_name(tp)}: the leader of epoch {position.leader_epoch} lacks records read before offset {read}"
+        reason = f"{_format_partition(tp)}: the leader of epoch {position.leader_epoch} lacks records read before offset {read}"
         reason += f": its log differs from offset {end} on" if end >= 0 else ""
         if self._policy == "none":
             position.error = OffsetOutOfRangeError(reason)
@@ -119,13 +119,13 @@ class Resets:
         # Retention also deletes what a leader knows of old epochs.
         if end < 0 and await self._skip_deleted(position, read - 1):
             return
-        offset = end if end >= 0 else await self._by_policy(tp)
-        anew = Position(tp, offset, _sooner(position.stop_at, offset))
+        offset = end if end >= 0 else await self._offset_by_reset_policy(tp)
+        anew = Position(tp, offset, _clamp_stop_offset(position.stop_at, offset))
         if end >= 0:
             anew.epochs = list(position.epochs)
-        self._move(position, anew, reason)
+        self._queue_reset(position, anew, reason)
 
-    async def out_of_range(self, position: Position, error: OffsetOutOfRangeError) -> None:
+    async def on_offset_out_of_range(self, position: Position, error: OffsetOutOfRangeError) -> None:
         """Resets a position whose offset the leader does not have. Raises LogeionError if it has to be tried again."""
         position.out_of_range = True
         if position.batches:
@@ -135,10 +135,10 @@ class Resets:
             return
         if await self._skip_deleted(position, position.next_fetch):
             return
-        offset = await self._by_policy(position.tp)
-        stop_at = position.stop_at if self._policy == "earliest" else _sooner(position.stop_at, offset)
-        reason = f"{_name(position.tp)}: offset {position.next_fetch} does not exist"
-        self._move(position, Position(position.tp, offset, stop_at), reason)
+        offset = await self._offset_by_reset_policy(position.tp)
+        stop_at = position.stop_at if self._policy == "earliest" else _clamp_stop_offset(position.stop_at, offset)
+        reason = f"{_format_partition(position.tp)}: offset {position.next_fetch} does not exist"
+        self._queue_reset(position, Position(position.tp, offset, stop_at), reason)
 
     async def _skip_deleted(self, position: Position, needed: int) -> bool:
         """Resets the position if the log begins after the offset ``needed``. Returns whether it does."""
@@ -147,32 +147,32 @@ class Resets:
         if first <= needed:
             return False
         if self._policy == "latest":
-            offset = await self._by_policy(tp)
-            stop_at = _sooner(stop_at, offset)
+            offset = await self._offset_by_reset_policy(tp)
+            stop_at = _clamp_stop_offset(stop_at, offset)
         missed = offset - position.next_fetch
         reason = (
-            f"{_name(tp)}: retention or a trim has deleted the records before offset {first}, so the consumer misses "
+            f"{_format_partition(tp)}: retention or a trim has deleted the records before offset {first}, so the consumer misses "
             f"{missed} offset{'' if missed == 1 else 's'} from {position.next_fetch} on"
         )
-        self._move(position, Position(tp, offset, stop_at), reason)
+        self._queue_reset(position, Position(tp, offset, stop_at), reason)
         return True
 
-    async def _by_policy(self, tp: TopicPartition) -> int:
+    async def _offset_by_reset_policy(self, tp: TopicPartition) -> int:
         where = EARLIEST if self._policy == "earliest" else LATEST
         return (await self._find(tp.topic, [tp.partition], where))[tp.partition]
 
-    def _move(self, position: Position, anew: Position, reason: str) -> None:
+    def _queue_reset(self, position: Position, anew: Position, reason: str) -> None:
         if not position.gone:
             log.warning("%s; reading continues at offset %d", reason, anew.next_record)
             position.moving = True
-            anew.progress.finish(anew.next_record)
+            anew.progress.mark_finished(anew.next_record)
             self.ready[position] = anew
 
 
-def _name(tp: TopicPartition) -> str:
+def _format_partition(tp: TopicPartition) -> str:
     return f"{tp.topic}[{tp.partition}]"
 
 
-def _sooner(stop_at: int | None, offset: int) -> int | None:
+def _clamp_stop_offset(stop_at: int | None, offset: int) -> int | None:
     """``stop_at`` of a position that is reset to ``offset``: no higher, since the records up to it are gone."""
     return None if stop_at is None else min(stop_at, offset)

@@ -14,13 +14,13 @@ from typing import TypeVar, cast
 from logeion.wire import apis
 from logeion.wire.batch import BatchHeader, iter_headers
 from logeion.wire.errors import LogeionError, OffsetNotAvailableError, OffsetOutOfRangeError
-from logeion.wire.records import batch_records
+from logeion.wire.records import decode_batch_records
 
 from ..answers import prepare_decoder
-from ..errors import ClientError, refusal
+from ..errors import ClientError, error_from_code
 from ..net.cluster import Cluster
-from ..permissions import name_permission
-from ..positions import RECORDS_BYTES_MAX, Aborted, TopicPartition, are_ids
+from ..permissions import add_missing_permission
+from ..positions import RECORDS_BYTES_MAX, Aborted, TopicPartition, all_topic_ids_known
 
 FETCH = 1
 FETCH_BYTES = 2**20
@@ -32,7 +32,9 @@ WINDOW_MIN, WINDOW_MAX = 16, 50_000
 T = TypeVar("T")
 
 
-async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]], at_once: int = AT_ONCE) -> None:
+async def for_each_concurrently(
+    items: Iterable[T], work: Callable[[T], Awaitable[None]], at_once: int = AT_ONCE
+) -> None:
     """Works on a few items at a time. The first error ends all work, and is raised."""
     left = iter(items)
 
@@ -48,7 +50,7 @@ async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]], at_
         raise errors.exceptions[0] from None
 
 
-async def shifted(
+async def offsets_by_record_count(
     cluster: Cluster, spans: Mapping[TopicPartition, tuple[int, int]], count: int, *, committed: bool
 ) -> dict[TopicPartition, int]:
     """For each span (start, end), the offset after its first ``count`` records, or before its last ``-count`` records.
@@ -57,11 +59,13 @@ async def shifted(
     """
     found = {tp: end if count > 0 else start for tp, (start, end) in spans.items()}
 
-    async def search(tp: TopicPartition) -> None:
+    async def search_partition(tp: TopicPartition) -> None:
         scan = Scan(cluster, tp, (await cluster.topic(tp.topic)).topic_id, committed=committed)
-        found[tp] = await (scan.after_first if count > 0 else scan.before_last)(abs(count), *spans[tp])
+        found[tp] = await (scan.offset_after_first_n if count > 0 else scan.offset_of_last_n)(abs(count), *spans[tp])
 
-    await for_each([tp for tp, (start, end) in spans.items() if 0 < abs(count) < end - start], search)
+    await for_each_concurrently(
+        [tp for tp, (start, end) in spans.items() if 0 < abs(count) < end - start], search_partition
+    )
     return found
 
 
@@ -84,36 +88,36 @@ class Scan:
                 batch = view[at : at + header.size]
                 if header.next_offset > start:
                     start = header.next_offset
-                    yield header, batch, aborted.shows(batch, header)
+                    yield header, batch, aborted.is_batch_visible(batch, header)
 
-    async def after_first(self, count: int, start: int, end: int) -> int:
+    async def offset_after_first_n(self, count: int, start: int, end: int) -> int:
         """The offset of the record that follows the first ``count`` records from ``start``; else ``end``."""
-        async for offsets in self._offsets(start, end):
+        async for offsets in self._record_offsets_by_batch(start, end):
             if count < len(offsets):
                 return offsets[count]
             count -= len(offsets)
         return end
 
-    async def before_last(self, count: int, start: int, end: int) -> int:
+    async def offset_of_last_n(self, count: int, start: int, end: int) -> int:
         """The offset at which the last ``count`` records before ``end`` begin; ``start`` if there are fewer."""
         window = max(count, WINDOW_MIN)
         with contextlib.suppress(OffsetOutOfRangeError):  # retention has removed the older records meanwhile
             while start < end:
                 window = min(window, WINDOW_MAX, end - start)
-                for offsets in reversed([some async for some in self._offsets(end - window, end)]):
+                for offsets in reversed([some async for some in self._record_offsets_by_batch(end - window, end)]):
                     if count <= len(offsets):
                         return offsets[-count]
                     count -= len(offsets)
                 end, window = end - window, 4 * window
         return start
 
-    async def _offsets(self, start: int, end: int) -> AsyncIterator[Sequence[int]]:
+    async def _record_offsets_by_batch(self, start: int, end: int) -> AsyncIterator[Sequence[int]]:
         """The offsets of each batch's records. An unreadable batch counts in full, so that a group can skip it."""
         async for header, batch, shown in self.batches(start, end):
             offsets: Sequence[int] = range(max(start, header.base_offset), min(end, header.next_offset))
             if shown and header.count <= header.last_offset_delta:
                 with contextlib.suppress(LogeionError):
-                    records = batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
+                    records = decode_batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
                     offsets = [record.offset for record in records if record.offset in offsets]
             if shown:
                 yield offsets
@@ -126,14 +130,14 @@ class Scan:
         topic = apis.FetchTopic(tp.topic, self._topic_id, [wanted])
         request = apis.FetchRequest(max_wait_ms=500, min_bytes=1, isolation_level=int(self._committed), topics=[topic])
         # By name, an offset of a deleted topic would be looked up in the next topic of that name.
-        leader, by_id = cluster.metadata.leader(*tp), are_ids([self._topic_id])
+        leader, by_id = cluster.metadata.leader(*tp), all_topic_ids_known([self._topic_id])
         answer = cast(apis.FetchResponse, await cluster.call(FETCH, request, node=leader, by_id=by_id))
         where = f"{self._name} at offset {offset}"
         if answer.error_code:
-            raise refusal(answer.error_code, where)
+            raise error_from_code(answer.error_code, where)
         for partition in (partition for answered in answer.responses for partition in answered.partitions):
             if partition.error_code:
-                raise name_permission(refusal(partition.error_code, where), "READ", topic=tp.topic)
+                raise add_missing_permission(error_from_code(partition.error_code, where), "READ", topic=tp.topic)
             view = memoryview(cast(bytes, partition.records or b""))
             if any(header.next_offset > offset for _, header in iter_headers(view)):
                 return view, Aborted(

@@ -26,7 +26,7 @@ class HandedSpans:
     def begin_batch(self, records: Sequence[Any]) -> None:
         """Begins one span for all these records."""
         if records and (tracer := telemetry.tracer) is not None:
-            self._span = tracer.process_batch(self._group, [(record.topic, record.headers) for record in records])
+            self._span = tracer.start_batch_span(self._group, [(record.topic, record.headers) for record in records])
             self._span.enter()
 
     def end(self) -> None:
@@ -34,7 +34,7 @@ class HandedSpans:
         if self._span is not None:
             self._span.end()
 
-    def around(self, items: Iterable[T], begin: Callable[[T], None]) -> Iterator[T]:
+    def iter_in_spans(self, items: Iterable[T], begin: Callable[[T], None]) -> Iterator[T]:
         """Yields each item within its span."""
         for item in items:
             begin(item)
@@ -45,7 +45,7 @@ class HandedSpans:
 
 
 class TracedLoop(AsyncGenerator[T, None]):
-    """``HandedSpans.around`` for ``async for``.
+    """``HandedSpans.iter_in_spans`` for ``async for``.
 
     After a ``break``, asyncio closes a real generator later and in another task. The last span would then stay the
     current one of the program's task. This object is deleted at once, in that task.

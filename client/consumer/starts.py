@@ -29,7 +29,7 @@ class Starts:
         self._reset, self._who = reset, who
         self._old: set[tuple[str, int]] = set()  # by topic id and name: existed at the start, or was read since
 
-    async def look(self, topics: Iterable[str], *, fresh: bool = False) -> None:
+    async def record_initial_partitions(self, topics: Iterable[str], *, fresh: bool = False) -> None:
         """Notes which partitions exist at the consumer's start, to recognise those that are added later."""
         for topic in topics:
             try:
@@ -38,9 +38,9 @@ class Starts:
             except UnknownTopicOrPartitionError:
                 log.warning("%s waits for topic %r, which does not exist yet: check the topic's name", self._who, topic)
             else:
-                self._old.update(_key(info, partition.index) for partition in info.partitions)
+                self._old.update(_partition_key(info, partition.index) for partition in info.partitions)
 
-    async def place(
+    async def assign_at_start_offsets(
         self,
         partitions: Sequence[TopicPartition],
         committed: Mapping[TopicPartition, CommittedOffset],
@@ -51,16 +51,20 @@ class Starts:
         topics = {name: await self._cluster.topic(name) for name in dict.fromkeys(tp.topic for tp in partitions)}
         unknown = [tp for tp in partitions if tp not in committed and self._reset != "none"]
         # All records of a partition that was added after the consumer's start are new to it.
-        old = {tp for tp in unknown if self._reset == "latest" and _key(topics[tp.topic], tp.partition) in self._old}
+        old = {
+            tp
+            for tp in unknown
+            if self._reset == "latest" and _partition_key(topics[tp.topic], tp.partition) in self._old
+        }
         resets = await consumer.offsets_at(old, LATEST)
         resets |= await consumer.offsets_at([tp for tp in unknown if tp not in old], EARLIEST)
         time, at_time = None, {}
         while (wanted := controls.time) is not None and wanted != time:  # the program may seek again meanwhile
             time, at_time = wanted, await consumer.offsets_at(partitions, wanted)
-        seeks = controls.take_seeks(at_time, generation)
+        seeks = controls.pop_pending_seeks(at_time, generation)
         consumer.held.update(partitions)
         for tp in partitions:
-            self._old.add(_key(topics[tp.topic], tp.partition))
+            self._old.add(_partition_key(topics[tp.topic], tp.partition))
             if tp in seeks:
                 position = consumer.seek(tp, seeks[tp])
             elif (stored := committed.get(tp)) is not None:
@@ -76,9 +80,9 @@ class Starts:
                 elif self._reset == "latest":
                     # Commit this start at the end, too. Otherwise the next owner would start at a later end, and skip
                     # the records that arrive while no member reads.
-                    position.progress.keep_start()
+                    position.progress.mark_start_committable()
             position.paused = controls.is_paused(tp)
 
 
-def _key(info: TopicInfo, index: int) -> tuple[str, int]:
+def _partition_key(info: TopicInfo, index: int) -> tuple[str, int]:
     return info.topic_id + info.name, index  # an old broker gives all topics the same id

@@ -9,21 +9,21 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 
-def begin(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+def start_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """A task whose error is not logged if nobody waits for it any more."""
     task = asyncio.create_task(work)
     task.add_done_callback(lambda done: done.cancelled() or done.exception())
     return task
 
 
-async def result_of(task: asyncio.Task[T]) -> T:
+async def await_shielded(task: asyncio.Task[T]) -> T:
     """Like ``asyncio.shield``, which since Python 3.14 logs the task's error if its caller was cancelled."""
     if not task.done():
         await asyncio.wait([task])
     return task.result()
 
 
-async def cancel(*tasks: asyncio.Task[Any] | None) -> None:
+async def cancel_and_wait(*tasks: asyncio.Task[Any] | None) -> None:
     """Cancels these tasks, and waits for their end."""
     if running := [task for task in tasks if task is not None and task.cancel()]:
         await asyncio.wait(running)

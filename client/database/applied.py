@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from ..positions import TopicPartition
 from .outbox import HEADER
-from .sql import Sql, digest, marks
+from .sql import Sql, hash_parts, placeholders
 
 EVENT = re.compile(rb"([0-9a-f]{32}):(\d{1,18}):(.*)")
 
@@ -25,18 +25,18 @@ class Applied:
     """The rows of one group in one partition."""
 
     def __init__(self, sql: Sql, group: str, tp: TopicPartition) -> None:
-        self._sql, self._group, self._topic, self._reader = sql, group, tp.topic.encode(), digest(group, *tp)
+        self._sql, self._group, self._topic, self._reader = sql, group, tp.topic.encode(), hash_parts(group, *tp)
 
-    def event_of(self, offset: int, headers: Iterable[tuple[str, bytes | None]]) -> Event | None:
+    def event_from_headers(self, offset: int, headers: Iterable[tuple[str, bytes | None]]) -> Event | None:
         """The record's event, or None if it does not come from an outbox."""
         found = EVENT.fullmatch(dict(headers).get(HEADER) or b"")
         if found is None or found[3] != self._topic:  # a program may have copied the headers
             return None
-        return Event(digest(self._group, found[1]), offset, int(found[2]))
+        return Event(hash_parts(self._group, found[1]), offset, int(found[2]))
 
-    def add(self, event: Event) -> bool:
+    def add_if_new(self, event: Event) -> bool:
         """Remembers the event. Returns False if it is a repeat."""
-        self._sql.insert(
+        self._sql.insert_or_lock(
             "logeion_applied", "event_id",
             event_id=event.id, reader=self._reader, record_offset=event.offset, deadline_ms=event.deadline_ms,
         )  # fmt: skip
@@ -44,19 +44,23 @@ class Applied:
         first = self._sql.run("SELECT reader, record_offset FROM logeion_applied WHERE event_id = ?", event.id)
         return first == [(self._reader, event.offset)]
 
-    def forget(self, published_ms: int, limit: int) -> None:
+    def delete_expired(self, published_ms: int, limit: int) -> None:
         """Deletes events whose deadline had passed when a relay published a record. No repeat of them follows it."""
         past = "SELECT event_id FROM logeion_applied WHERE reader = ? AND deadline_ms < ? LIMIT ?"
-        self._sql.delete("logeion_applied", [row[0] for row in self._sql.run(past, self._reader, published_ms, limit)])
+        self._sql.delete_by_event_ids(
+            "logeion_applied", [row[0] for row in self._sql.run(past, self._reader, published_ms, limit)]
+        )
 
-    def newest(self) -> Event | None:
+    def newest_event(self) -> Event | None:
         """The event with the latest deadline."""
         select = "SELECT event_id, record_offset, deadline_ms FROM logeion_applied WHERE reader = ?"
         rows = self._sql.run(f"{select} ORDER BY deadline_ms DESC LIMIT 1", self._reader)
         return Event(*rows[0]) if rows else None
 
-    def missing(self, events: list[Event]) -> list[Event]:
+    def unapplied_events(self, events: list[Event]) -> list[Event]:
         """Those of the events that the table does not have."""
         ids = ["", *(event.id for event in events)]
-        known = set(self._sql.run(f"SELECT event_id FROM logeion_applied WHERE event_id IN ({marks(ids)})", *ids))
+        known = set(
+            self._sql.run(f"SELECT event_id FROM logeion_applied WHERE event_id IN ({placeholders(ids)})", *ids)
+        )
         return [event for event in events if (event.id,) not in known]

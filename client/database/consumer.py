@@ -29,7 +29,7 @@ from .outbox import HEADER
 from .pace import Pace
 from .reading import StoredRecord, read_records
 from .restores import find_loss
-from .sql import Sql, TransactionEndedError, keep_running, log
+from .sql import Sql, TransactionEndedError, log, run_with_reconnects
 from .write_lock import WriteLockSchedule
 
 Handler = Callable[[Record[Any, Any], Any], object]
@@ -88,7 +88,7 @@ def run_consumer(
             raise ConfigError(f"run_consumer() sets {name}={value!r} by itself: leave that setting out")
     member = Member(client, topics, group, handler, settings | FIXED)
     with member.consumer:
-        keep_running(f"the consumer of group {group!r}", database, member.steps, stop)
+        run_with_reconnects(f"the consumer of group {group!r}", database, member.run_steps, stop)
 
 
 class Member:
@@ -108,29 +108,34 @@ class Member:
         self._owned: frozenset[TopicPartition] = frozenset()  # unlike ``assignment``, only between the callbacks
         self._must_seek = threading.Event()
         self.consumer: Consumer[Any, Any] = client.consume(
-            *topics, group=group, on_assigned=self._gain, on_revoked=self._lose, on_lost=self._lose, **settings
+            *topics,
+            group=group,
+            on_assigned=self._on_partitions_assigned,
+            on_revoked=self._on_partitions_revoked,
+            on_lost=self._on_partitions_revoked,
+            **settings,
         )
 
-    def _gain(self, partitions: list[TopicPartition]) -> None:
+    def _on_partitions_assigned(self, partitions: list[TopicPartition]) -> None:
         if partitions:
             self.consumer.pause(*partitions)
             self._owned = self._owned.union(partitions)
             self._must_seek.set()
 
-    def _lose(self, partitions: list[TopicPartition]) -> None:
+    def _on_partitions_revoked(self, partitions: list[TopicPartition]) -> None:
         self._owned = self._owned.difference(partitions)
         self._must_seek.set()
 
-    def steps(self, sql: Sql) -> Generator[bool, None, None]:
+    def run_steps(self, sql: Sql) -> Generator[bool, None, None]:
         """Applies records on this connection."""
         sql.set_autocommit(False)
         with sql.transaction():
-            sql.require("logeion_offsets")
+            sql.require_table("logeion_offsets")
         self._must_seek.set()
         check_at = 0.0
         while True:
             if self._must_seek.is_set():
-                self._seek(sql)
+                self._seek_to_stored_offsets(sql)
             records = self._poll(sql)
             try:
                 ends = {tp: self.consumer.position(tp) for tp in self._read_from}
@@ -141,7 +146,7 @@ class Member:
                 continue
             if not (due := clock.now() >= check_at or self.consumer.at_end):
                 ends = {tp: end for tp, end in ends.items() if end != self._read_from[tp]}
-            if ends and not self._apply_good(sql, records, ends):
+            if ends and not self._apply_all_records(sql, records, ends):
                 self._must_seek.set()
                 continue
             if due:
@@ -154,7 +159,7 @@ class Member:
 
     def _poll(self, sql: Sql) -> list[StoredRecord]:
         records: list[StoredRecord] = []
-        crashes.reading(self._group)
+        crashes.register_reader(self._group)
         try:
             while (room := self._pace.size - len(records)) > 0 and (
                 more := read_records(self.consumer.subscriber, room, 0 if records else POLL_S)
@@ -166,9 +171,9 @@ class Member:
             elif not records:
                 for tp, offset in self._read_from.items():
                     if str(error).startswith(f"{tp.topic}[{tp.partition}]"):
-                        self._refuse(sql, tp, offset)
+                        self._mark_offset_refused(sql, tp, offset)
                 with contextlib.suppress(StoredOffsetError, KafkaError):
-                    self._seek(sql)  # examines the other partitions before they grow
+                    self._seek_to_stored_offsets(sql)  # examines the other partitions before they grow
                 hint = "set next_offset in logeion_offsets to where the group shall go on, or rebuild its tables"
                 raise StoredOffsetError(
                     f"group {self._group!r} cannot go on from its stored offset: {error}", hint
@@ -176,14 +181,14 @@ class Member:
         except LogeionError as error:
             if not records:  # else they are applied first, and the error comes again
                 if isinstance(error, DecodeError):
-                    error.add_note(self._how_to_skip(*error.where, error.raw.offset))
+                    error.add_note(self._format_skip_hint(*error.where, error.raw.offset))
                 raise
         return records
 
     def _topic_ids(self, partitions: Sequence[TopicPartition]) -> dict[str, str]:
         return {name: self._client.admin.topic(name).topic_id for name in {tp.topic for tp in partitions}}
 
-    def _stored(self, sql: Sql, tp: TopicPartition, lock: bool = False) -> tuple[Any, ...] | None:
+    def _read_stored_offset(self, sql: Sql, tp: TopicPartition, lock: bool = False) -> tuple[Any, ...] | None:
         """The partition's (topic id, next offset)."""
         select = f"SELECT topic_id, next_offset, group_id FROM logeion_offsets {ROW}"
         if lock and sql.dialect == "sqlite":
@@ -195,7 +200,7 @@ class Member:
             raise ConfigError(f"MySQL takes group {self._group!r} for group {rows[0][2]!r}: choose another name")
         return rows[0][:2] if rows else None
 
-    def _seek(self, sql: Sql) -> None:
+    def _seek_to_stored_offsets(self, sql: Sql) -> None:
         """Continues each assigned partition at its stored offset."""
         self._must_seek.clear()
         self._read_from = {}
@@ -205,22 +210,22 @@ class Member:
             # Read before the rows: a member commits to the group only after its row exists.
             committed = self.consumer.committed()
             with sql.transaction():
-                rows = {tp: self._stored(sql, tp) for tp in partitions}
-            self._check_losses(sql, rows, ids, committed)
+                rows = {tp: self._read_stored_offset(sql, tp) for tp in partitions}
+            self._check_for_lost_records(sql, rows, ids, committed)
             if None in rows.values():
                 self.consumer.seek_to_beginning()
             for tp, row in rows.items():
                 if row is None:
-                    row = self._begin(sql, tp, ids[tp.topic], committed.get(tp, 0))
+                    row = self._insert_initial_offset(sql, tp, ids[tp.topic], committed.get(tp, 0))
                 if row[0].partition(REFUSED)[0] != ids[tp.topic]:
-                    self._replace_topic(sql, tp, ids[tp.topic], row[1])
+                    self._adopt_recreated_topic(sql, tp, ids[tp.topic], row[1])
                 self.consumer.seek(tp, row[1])
                 self.consumer.resume(tp)
                 self._read_from[tp] = row[1]
         except KeyError:
             self._must_seek.set()  # a rebalance has taken the partition meanwhile
 
-    def _check_losses(
+    def _check_for_lost_records(
         self,
         sql: Sql,
         rows: dict[TopicPartition, tuple[Any, ...] | None],
@@ -234,7 +239,7 @@ class Member:
                 continue
             loss = find_loss(self._client.cluster, sql, self._group, tp, committed.get(tp, 0), row[1])
             if loss or row[0].endswith(f"{REFUSED}{row[1]}"):
-                self._refuse(sql, tp, row[1])
+                self._mark_offset_refused(sql, tp, row[1])
                 losses.append(
                     f"{row[1]} in {tp.topic}[{tp.partition}]: {loss or 'it did not fit the partition before'}"
                 )
@@ -248,9 +253,9 @@ class Member:
                 "that is where the partition ended in the backup",
             )
 
-    def _refuse(self, sql: Sql, tp: TopicPartition, offset: int) -> None:
+    def _mark_offset_refused(self, sql: Sql, tp: TopicPartition, offset: int) -> None:
         with sql.transaction():
-            if row := self._stored(sql, tp, lock=True):
+            if row := self._read_stored_offset(sql, tp, lock=True):
                 self._set_topic_id(sql, tp, f"{row[0].partition(REFUSED)[0]}{REFUSED}{offset}", offset)
 
     def _set_topic_id(self, sql: Sql, tp: TopicPartition, topic_id: str, offset: int) -> None:
@@ -258,7 +263,7 @@ class Member:
             f"UPDATE logeion_offsets SET topic_id = ? {ROW} AND next_offset = ?", topic_id, self._group, *tp, offset
         )
 
-    def _begin(self, sql: Sql, tp: TopicPartition, topic_id: str, committed: int) -> tuple[str, int]:
+    def _insert_initial_offset(self, sql: Sql, tp: TopicPartition, topic_id: str, committed: int) -> tuple[str, int]:
         if committed > 0:
             raise StoredOffsetError(
                 f"group {self._group!r} has read {tp.topic}[{tp.partition}] up to offset {committed}, but the database "
@@ -268,13 +273,13 @@ class Member:
             )
         start = self.consumer.position(tp)
         with sql.transaction():
-            sql.insert(
+            sql.insert_or_lock(
                 "logeion_offsets", "group_id, topic, partition_id",
                 group_id=self._group, topic=tp.topic, partition_id=tp.partition, topic_id=topic_id, next_offset=start,
             )  # fmt: skip
         return topic_id, start
 
-    def _replace_topic(self, sql: Sql, tp: TopicPartition, topic_id: str, offset: int) -> None:
+    def _adopt_recreated_topic(self, sql: Sql, tp: TopicPartition, topic_id: str, offset: int) -> None:
         if offset > 0:
             raise StoredOffsetError(
                 f"topic {tp.topic!r} was created again since group {self._group!r} has stored its offsets",
@@ -284,7 +289,7 @@ class Member:
         with sql.transaction():
             self._set_topic_id(sql, tp, topic_id, 0)
 
-    def _apply_good(self, sql: Sql, records: list[StoredRecord], ends: dict[TopicPartition, int]) -> bool:
+    def _apply_all_records(self, sql: Sql, records: list[StoredRecord], ends: dict[TopicPartition, int]) -> bool:
         """Applies all records, and stores ``ends``. Returns False if the member must seek.
 
         If a record fails, commits those before it, and names it in the error.
@@ -292,11 +297,11 @@ class Member:
         while True:
             self._handling, self._may_blame_record = None, False
             try:
-                left = self._apply(sql, records, ends)
+                left = self._apply_in_transaction(sql, records, ends)
             except (TransactionEndedError, HandlerNotRunError):
                 raise
             except Exception as error:
-                self._find_bad(sql, records, error)
+                self._on_apply_failed(sql, records, error)
                 raise
             if sql.dialect == "sqlite" and (pause_s := self._write_lock.on_commit(clock.now())):
                 time.sleep(pause_s)
@@ -304,12 +309,12 @@ class Member:
                 return left is not None
             records = left
 
-    def _find_bad(self, sql: Sql, records: list[StoredRecord], error: Exception) -> None:
+    def _on_apply_failed(self, sql: Sql, records: list[StoredRecord], error: Exception) -> None:
         bad = self._handling
         if is_temporary(error):
-            self._pace.failed(clock.now(), is_conflict=is_conflict(error))
+            self._pace.on_batch_failed(clock.now(), is_conflict=is_conflict(error))
             if bad == 0:
-                error.add_note(self._how_to_skip(*records[0].tp, records[0].offset))
+                error.add_note(self._format_skip_hint(*records[0].tp, records[0].offset))
             return
         if not self._may_blame_record:
             return  # one of our own statements has failed, and no record is to blame
@@ -317,13 +322,13 @@ class Member:
             bad = 0
         # One by one, because the database may report a record's fault later: a deferred constraint fails at the commit.
         for record in records[:bad]:
-            if not self._apply_good(sql, [record], {record.tp: record.offset + 1}):
+            if not self._apply_all_records(sql, [record], {record.tp: record.offset + 1}):
                 return
         if bad is not None:
-            error.add_note(note := self._how_to_skip(*records[bad].tp, records[bad].offset))
+            error.add_note(note := self._format_skip_hint(*records[bad].tp, records[bad].offset))
             log.error("%s", note)
 
-    def _how_to_skip(self, topic: str, partition: int, offset: int) -> str:
+    def _format_skip_hint(self, topic: str, partition: int, offset: int) -> str:
         group = self._group.replace("'", "''")
         return (
             f"group {self._group!r} has failed at {topic}[{partition}] offset {offset}. Earlier "
@@ -332,7 +337,7 @@ class Member:
             f"AND next_offset <= {offset}"
         )
 
-    def _wait_for_turn(self, sql: Sql) -> None:
+    def _lock_group_offsets(self, sql: Sql) -> None:
         """Locks the offsets of the whole group, in the order in which each member locks its own."""
         is_postgres = sql.dialect == "postgresql"
         if is_postgres and not sql.run("SHOW transaction_isolation")[0][0].startswith("read"):
@@ -342,7 +347,7 @@ class Member:
             order = 'topic COLLATE "C", partition_id' if is_postgres else "topic, partition_id"
             sql.run(f"SELECT 1 FROM logeion_offsets WHERE group_id = ? ORDER BY {order} FOR UPDATE", self._group)
 
-    def _apply(
+    def _apply_in_transaction(
         self, sql: Sql, records: list[StoredRecord], ends: dict[TopicPartition, int]
     ) -> list[StoredRecord] | None:
         """Runs one transaction, and returns the records that it had no time for. None: the member must seek."""
@@ -350,11 +355,11 @@ class Member:
         left: list[StoredRecord] = []
         self._write_lock.on_begin(clock.now())
         with sql.transaction():
-            if self._pace.takes_turns(clock.now()):
-                self._wait_for_turn(sql)
+            if self._pace.must_run_exclusively(clock.now()):
+                self._lock_group_offsets(sql)
             stored: dict[TopicPartition, int] = {}
             for tp in sorted(ends):
-                row = self._stored(sql, tp, lock=True)
+                row = self._read_stored_offset(sql, tp, lock=True)
                 if row is None or row[0] != ids[tp.topic] or row[1] < self._read_from[tp]:
                     log.warning("the stored offset of group %r in %s[%d] has changed", self._group, *tp)
                     return None
@@ -363,7 +368,7 @@ class Member:
             applied = {tp: Applied(sql, self._group, tp) for tp in ends}
             published_ms: dict[TopicPartition, int] = {}
             repeats: dict[TopicPartition, list[int]] = {}
-            with sql.kept_open():
+            with sql.guard_open_transaction():
                 for index, fetched in enumerate(records):
                     if sql.dialect == "sqlite" and self._write_lock.must_commit(clock.now(), index):
                         left = records[index:]
@@ -372,9 +377,9 @@ class Member:
                     if fetched.offset < stored[fetched.tp]:
                         continue
                     tp, record = fetched.tp, fetched.decode()
-                    if event := applied[tp].event_of(record.offset, record.headers):
+                    if event := applied[tp].event_from_headers(record.offset, record.headers):
                         published_ms[tp] = record.timestamp_ms
-                        if not applied[tp].add(event):
+                        if not applied[tp].add_if_new(event):
                             repeats.setdefault(tp, []).append(record.offset)
                             continue
                     self._handling, self._may_blame_record = index, True
@@ -386,13 +391,13 @@ class Member:
                 if end > stored[tp]:
                     sql.run(f"UPDATE logeion_offsets SET next_offset = ? {ROW}", end, self._group, *tp)
             for tp, now in published_ms.items():
-                applied[tp].forget(now, 2 * self._most + 300)
+                applied[tp].delete_expired(now, 2 * self._most + 300)
             hook_errors = sql.collect_hook_errors()
             self._may_blame_record = has_handled  # a deferred constraint fails at the commit
         self._may_blame_record = False
         self._read_from |= ends
         if records:
-            self._pace.applied(clock.now())
+            self._pace.on_batch_committed(clock.now())
         for tp, offsets in repeats.items():
             log.warning(
                 "group %r has dropped %d repeats of applied events in %s[%d], at offsets %d to %d. That is expected "
@@ -406,19 +411,19 @@ class Member:
 
     def _call_handler(self, record: Record[Any, Any], connection: Any) -> None:
         if (tracer := telemetry.tracer) is None:
-            _check_has_run(self._handler(record, connection))
+            _check_handler_ran(self._handler(record, connection))
             return
         span = tracer.process(self._group, record.topic, record.partition, record.offset, record.headers)
         span.enter()
         try:
-            _check_has_run(self._handler(record, connection))
+            _check_handler_ran(self._handler(record, connection))
         except BaseException as error:
             span.end(error)
             raise
         span.end()
 
 
-def _check_has_run(result: object) -> None:
+def _check_handler_ran(result: object) -> None:
     """Raises if this is the result of a handler that has not begun. A decorator can hide an ``async def``."""
     if inspect.iscoroutine(result) or inspect.isgenerator(result):
         result.close()

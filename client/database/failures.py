@@ -41,42 +41,48 @@ def is_temporary(error: BaseException) -> bool:
     """Whether the same work may succeed later, on a new connection."""
     if isinstance(error, KafkaError | TransactionError | ConnectError | ConnectionLostError | DeadlineError):
         return True
-    for cause in _causes(error):
-        code = _code(cause)
+    for cause in _database_error_chain(error):
+        code = _driver_error_code(cause)
         if code in MYSQL or (isinstance(code, str) and code.startswith(POSTGRESQL + SQLITE)):
             return True
         if getattr(cause, "connection_invalidated", False):  # SQLAlchemy knows more forms of a lost connection
             return True
         # An error without a code comes from the driver itself, unless it only wraps the driver's error.
-        if code is None and _is_a(cause, "OperationalError", "InterfaceError") and not codes(cause.__cause__):
+        if (
+            code is None
+            and _has_base_class_named(cause, "OperationalError", "InterfaceError")
+            and not database_error_codes(cause.__cause__)
+        ):
             return True
     return False
 
 
 def is_conflict(error: BaseException) -> bool:
     """Whether the database has rolled the transaction back in favour of another."""
-    return not CONFLICTS.isdisjoint(codes(error))
+    return not CONFLICTS.isdisjoint(database_error_codes(error))
 
 
-def codes(error: BaseException | None) -> list[str | int]:
+def database_error_codes(error: BaseException | None) -> list[str | int]:
     """The codes of a database's error, and of those that led to it."""
-    return [code for code in map(_code, _causes(error)) if code is not None]
+    return [code for code in map(_driver_error_code, _database_error_chain(error)) if code is not None]
 
 
-def _causes(error: BaseException | None) -> Iterator[BaseException]:
+def _database_error_chain(error: BaseException | None) -> Iterator[BaseException]:
     """Django and SQLAlchemy wrap the driver's error, and a failed rollback hides the error before it."""
     for _ in range(CHAIN_MAX):
-        if error is None or not _is_a(error, "DatabaseError", "InterfaceError", "DBAPIError", "MySQLInterfaceError"):
+        if error is None or not _has_base_class_named(
+            error, "DatabaseError", "InterfaceError", "DBAPIError", "MySQLInterfaceError"
+        ):
             return
         yield error
         error = error.__cause__ or error.__context__
 
 
-def _is_a(error: BaseException, *names: str) -> bool:
+def _has_base_class_named(error: BaseException, *names: str) -> bool:
     return any(kind.__name__ in names for kind in type(error).__mro__)
 
 
-def _code(error: BaseException) -> str | int | None:
+def _driver_error_code(error: BaseException) -> str | int | None:
     for number in (getattr(error, "errno", None), *error.args[:1]):
         if isinstance(number, int) and number > 0:
             return number

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .failures import codes, is_temporary
+from .failures import database_error_codes, is_temporary
 from .sql import MYSQL_DELETE, Sql, log
 
 TABLE = "logeion_outbox_locks"
@@ -29,8 +29,8 @@ def lock_key(sql: Sql, key_hash: str) -> None:
     number = int(key_hash, 16)
     own, shared = SHARED + number % 2**62, number % SHARED
     if sql.dialect == "mysql":
-        is_wide = sql.type_code(f"SELECT id FROM {TABLE} WHERE 1 = 0 FOR UPDATE") == MYSQL_BIGINT
-        sql.insert(TABLE, "id", id=own if is_wide else shared)
+        is_wide = sql.first_column_type_code(f"SELECT id FROM {TABLE} WHERE 1 = 0 FOR UPDATE") == MYSQL_BIGINT
+        sql.insert_or_lock(TABLE, "id", id=own if is_wide else shared)
         return
     kind = f"CAST(pg_typeof((CAST(NULL AS {TABLE})).id) AS TEXT)"
     row = f"CASE {kind} WHEN 'bigint' THEN CAST(? AS BIGINT) ELSE CAST(? AS BIGINT) END"
@@ -51,15 +51,15 @@ class Sweeper:
     def step(self) -> bool:
         """Sweeps the next range of ids, and waits for no transaction. Returns whether another range follows."""
         try:
-            return self._is_on and self._sweep()
+            return self._is_on and self._delete_unlocked_rows()
         except Exception as error:
-            if is_temporary(error) or not codes(error):
+            if is_temporary(error) or not database_error_codes(error):
                 raise
             self._is_on = False  # a missing permission must not stop the events
             log.warning("the relay cannot delete unused rows of %s: %s", TABLE, error)
             return False
 
-    def _sweep(self) -> bool:
+    def _delete_unlocked_rows(self) -> bool:
         sql, first = self._sql, self._next
         ids = f"SELECT id FROM {TABLE} WHERE id >= ? ORDER BY id LIMIT 1 OFFSET ?"
         if not sql.run(ids, SHARED, KEPT):

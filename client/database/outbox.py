@@ -17,13 +17,13 @@ import msgspec
 from logeion.wire import errors
 
 from .. import telemetry
-from ..arguments import checked_argument
+from ..arguments import coerce_argument
 from ..errors import TransactionStateError
-from ..producer.record_bytes import GivenHeaders, checked_headers
+from ..producer.record_bytes import GivenHeaders, validate_headers
 from ..topics import Topic, raw_topic
 from .locks import lock_key
 from .sessions import write_in_order
-from .sql import Sql, digest, sql_of
+from .sql import Sql, adapt_connection, hash_parts
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -68,27 +68,27 @@ def save_event(
         raise errors.ConfigError(f"{typed!r} needs a schema registry, which the outbox cannot ask: use JSON or msgpack")
     if not isinstance(publish_within, int | float) or not 0 < publish_within < 1e10:
         raise errors.ConfigError(f"publish_within={publish_within!r}: must be a positive number of seconds")
-    checked_argument("ordered", ordered, bool)
+    coerce_argument("ordered", ordered, bool)
     # Copies, because the caller may change a buffer before a delayed insert.
     data, key_data = (None if part is None else bytes(part) for part in typed.encode(value, key))
-    kept: telemetry.Headers = [header for header in checked_headers(headers) if header[0] != HEADER]
+    kept: telemetry.Headers = [header for header in validate_headers(headers) if header[0] != HEADER]
     if (tracer := telemetry.tracer) is not None:
         kept = tracer.add_context(kept)
     packed = msgspec.msgpack.encode(kept)
-    sql = sql_of(connection)
+    sql = adapt_connection(connection)
     if not sql.in_transaction():
         raise TransactionStateError(
             "save_event() needs an open database transaction, but the connection commits each statement by itself",
             "call it inside transaction.atomic() in Django; elsewhere begin a transaction, or turn autocommit off",
         )
     event_id, takes_lock = uuid.uuid4().hex, ordered and key_data is not None
-    key_hash = digest(typed.name, key_data) if takes_lock else event_id
+    key_hash = hash_parts(typed.name, key_data) if takes_lock else event_id
 
     def write_event(target: Sql) -> None:
         if takes_lock:
             lock_key(target, key_hash)
         size, now = len(data or b"") + len(key_data or b"") + len(packed), now_ms()
-        target.insert(
+        target.insert_or_lock(
             "logeion_outbox", event_id=event_id, topic=typed.name, key_hash=key_hash, event_key=key_data,
             event_value=data, headers=packed, size=size, saved_ms=now, deadline_ms=now + int(publish_within * 1000),
         )  # fmt: skip

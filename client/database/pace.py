@@ -20,18 +20,18 @@ class Pace:
         self._most = self._most_in_turns = most
         self._turns_s, self._turns_until = TURNS_MIN_S, -math.inf
 
-    def takes_turns(self, now: float) -> bool:
+    def must_run_exclusively(self, now: float) -> bool:
         """Whether the next transaction keeps the other members waiting."""
         return now < self._turns_until
 
-    def applied(self, now: float) -> None:
+    def on_batch_committed(self, now: float) -> None:
         """A batch is committed."""
-        self.size = min(2 * self.size, self._most_in_turns if self.takes_turns(now) else self._most)
+        self.size = min(2 * self.size, self._most_in_turns if self.must_run_exclusively(now) else self._most)
 
-    def failed(self, now: float, *, is_conflict: bool) -> None:
+    def on_batch_failed(self, now: float, *, is_conflict: bool) -> None:
         """A batch will be repeated. Batches grow from one record again, which finds a record that always fails."""
         self.size = 1
-        if is_conflict and self.takes_turns(now):
+        if is_conflict and self.must_run_exclusively(now):
             self._most_in_turns = max(self._most_in_turns // 10, 1)
         elif is_conflict:
             is_back = now < self._turns_until + TURNS_MIN_S

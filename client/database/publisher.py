@@ -22,7 +22,7 @@ from ..errors import TransactionFailedError
 from ..net.metadata import TopicInfo
 from ..partitioner import by_murmur2
 from .outbox import HEADER, WEEK_S, now_ms
-from .sql import Sql, log, marks
+from .sql import Sql, log, placeholders
 
 BATCH_EVENTS, BATCH_BYTES = 500, 8 * 1024 * 1024
 POLL_S, CHECK_S, RETRY_MAX_MS = 0.1, 1.0, 600_000
@@ -65,7 +65,7 @@ class Trouble:
     logged: float = 0.0
 
 
-def has_ready(sql: Sql) -> bool:
+def has_ready_events(sql: Sql) -> bool:
     """Whether any event is not held back."""
     select = f"SELECT 1 FROM logeion_outbox WHERE {KEY_IS_FREE} AND topic NOT IN {BLOCKED} LIMIT 1"
     return bool(sql.run(select, *[now_ms()] * 3))
@@ -79,27 +79,27 @@ class Publisher:
 
     def step(self) -> bool:
         """Publishes the shared batch, and a batch of one topic in trouble. Returns whether there was any work."""
-        has_worked, began = self._publish_shared(), clock.now()
+        has_worked, began = self._publish_healthy_topics(), clock.now()
         for topic, trouble in sorted(self._troubles.items(), key=lambda entry: entry[1].due):
             if trouble.due > began or clock.now() > began + POLL_S:
                 break
-            if self._publish_apart(topic, trouble):
+            if self._publish_failing_topic(topic, trouble):
                 return True
         return has_worked
 
-    def _select(self, limit: int, where: str, *values: object) -> list[Event]:
+    def _select_events(self, limit: int, where: str, *values: object) -> list[Event]:
         select = f"SELECT {', '.join(Event._fields)} FROM logeion_outbox WHERE {where} ORDER BY id LIMIT ?"
         events = [Event(*row) for row in self._sql.run(select, *values, limit)]
         sizes = itertools.accumulate((event.size for event in events), initial=0)
         return [event for event, before in zip(events, sizes, strict=False) if before < BATCH_BYTES]
 
-    def _publish_shared(self) -> bool:
+    def _publish_healthy_topics(self) -> bool:
         left_out, now = ["", *self._troubles], now_ms()
-        events = self._select(BATCH_EVENTS, f"topic NOT IN ({marks(left_out)})", *left_out)
+        events = self._select_events(BATCH_EVENTS, f"topic NOT IN ({placeholders(left_out)})", *left_out)
         if not events:
             return False
         # A held event has a lower id than those that wait for it, so none of them is selected without it.
-        topics, unavailable = self._look_up({event.topic for event in events})
+        topics, unavailable = self._check_topic_availability({event.topic for event in events})
         for event in events:
             if event.retry_ms is not None or now > event.deadline_ms or event.topic in unavailable:
                 self._troubles[event.topic] = Trouble()
@@ -112,15 +112,15 @@ class Publisher:
                 self._troubles.update({event.topic: Trouble() for event in batch})
         return True
 
-    def _publish_apart(self, topic: str, trouble: Trouble) -> bool:
+    def _publish_failing_topic(self, topic: str, trouble: Trouble) -> bool:
         now, began = now_ms(), clock.now()
         holds = "SELECT COUNT(*), MAX(CASE WHEN blocks = topic THEN retry_ms END) FROM logeion_outbox"
         [(held, topic_retry_ms)] = self._sql.run(f"{holds} WHERE retry_ms > 0 AND topic = ?", topic)
         events, ready = [], f"topic = ? AND {KEY_IS_FREE}"
         if trouble.has_retried and topic_retry_ms is None:  # retries alternate with the other keys' events
-            events = self._select(trouble.limit, ready, topic, 0, 0)
+            events = self._select_events(trouble.limit, ready, topic, 0, 0)
         if not events and (topic_retry_ms or 0) <= now:
-            events = self._select(trouble.limit, ready, topic, now, now)
+            events = self._select_events(trouble.limit, ready, topic, now, now)
         # Many held rows make these statements slow. They get a fifth of the relay's time.
         trouble.due = clock.now() + 4 * (clock.now() - began)
         trouble.has_retried = bool(events) and events[0].retry_ms is not None
@@ -131,12 +131,12 @@ class Publisher:
             return False
         first = events[0]
         if now > first.deadline_ms:
-            self._hold_expired(events, now)
+            self._hold_back_expired(events, now)
             trouble.limit = BATCH_EVENTS
             return True
-        topics, unavailable = self._look_up([topic])
+        topics, unavailable = self._check_topic_availability([topic])
         if unavailable:
-            self._postpone(first, trouble, unavailable[topic])
+            self._postpone_topic(first, trouble, unavailable[topic])
             return False
         trouble.error = None
         # An event that has failed before goes alone.
@@ -150,10 +150,10 @@ class Publisher:
             if not held and limit == BATCH_EVENTS:
                 del self._troubles[topic]
         elif len(batch) == 1 and isinstance(refusal, TOPIC_REFUSALS + EVENT_REFUSALS):
-            self._hold(batch, "topic" if isinstance(refusal, TOPIC_REFUSALS) else "key_hash", str(refusal))
+            self._hold_back_events(batch, "topic" if isinstance(refusal, TOPIC_REFUSALS) else "key_hash", str(refusal))
         return True
 
-    def _postpone(self, first: Event, trouble: Trouble, error: errors.KafkaError) -> None:
+    def _postpone_topic(self, first: Event, trouble: Trouble, error: errors.KafkaError) -> None:
         now = clock.now()
         if trouble.error is None:
             trouble.since = trouble.logged = now
@@ -162,12 +162,14 @@ class Publisher:
         may_appear = isinstance(error, errors.UnknownTopicOrPartitionError) and lasts_s < GRACE_S
         if isinstance(error, TOPIC_REFUSALS) and not may_appear:
             trouble.error = None
-            self._hold([first], "topic", str(error))
+            self._hold_back_events([first], "topic", str(error))
         elif now - trouble.logged > max(GRACE_S, lasts_s / 2):
             trouble.logged = now
             log.warning("the outbox's events for %r have waited for %d s: %s", first.topic, lasts_s, error)
 
-    def _look_up(self, names: Collection[str]) -> tuple[dict[str, TopicInfo], dict[str, errors.KafkaError]]:
+    def _check_topic_availability(
+        self, names: Collection[str]
+    ) -> tuple[dict[str, TopicInfo], dict[str, errors.KafkaError]]:
         """The topics that take events now, and the errors of the others. The producer's metadata can be minutes old."""
         cluster, topics, unavailable = self._client.cluster, {}, {}
         self._producer.background.run(cluster.refresh(names, auto_create=True))
@@ -176,13 +178,13 @@ class Publisher:
                 topic = cluster.metadata.topic(name)
                 for partition in range(len(topic.partitions) or 1):
                     cluster.metadata.leader(name, partition)
-                self._check_replicas(topic)
+                self._check_min_insync_replicas(topic)
                 topics[name] = topic
             except errors.KafkaError as error:
                 unavailable[name] = error
         return topics, unavailable
 
-    def _check_replicas(self, topic: TopicInfo) -> None:
+    def _check_min_insync_replicas(self, topic: TopicInfo) -> None:
         if counts := [len(its.in_sync) for its in topic.partitions if len(its.in_sync) < len(its.replicas)]:
             with contextlib.suppress(errors.TopicAuthorizationFailedError):
                 for config in self._client.admin.topic_configs(topic.name):
@@ -192,25 +194,23 @@ class Publisher:
     def _publish(self, batch: Sequence[Event], topics: dict[str, TopicInfo], now: int) -> BaseException | None:
         """Publishes and deletes all events, or returns the reason why one of them or its topic is refused."""
         ids = [event.event_id for event in batch]
-        select = (
-            f"SELECT event_id, event_key, event_value, headers FROM logeion_outbox WHERE event_id IN ({marks(ids)})"
-        )
+        select = f"SELECT event_id, event_key, event_value, headers FROM logeion_outbox WHERE event_id IN ({placeholders(ids)})"
         contents = {event_id: parts for event_id, *parts in self._sql.run(select, *ids)}
         try:
             with self._producer.transaction():
                 for event in batch:
                     if event.event_id in contents:  # else an operator or another relay has deleted it
-                        self._send(event, contents[event.event_id], len(topics[event.topic].partitions), now)
+                        self._send_event(event, contents[event.event_id], len(topics[event.topic].partitions), now)
                 self._flush({event.topic: topics[event.topic].topic_id for event in batch})
         except (errors.KafkaError, TransactionFailedError) as error:
             cause = error if isinstance(error, errors.KafkaError) else error.__cause__
             if not isinstance(cause, (*TOPIC_REFUSALS, *EVENT_REFUSALS, errors.UnknownTopicIdError)):
                 raise
             return cause
-        self._sql.delete("logeion_outbox", ids)
+        self._sql.delete_by_event_ids("logeion_outbox", ids)
         return None
 
-    def _send(self, event: Event, content: Sequence[bytes | None], partitions: int, now: int) -> None:
+    def _send_event(self, event: Event, content: Sequence[bytes | None], partitions: int, now: int) -> None:
         key, value, packed = (None if part is None else bytes(part) for part in content)
         try:
             headers = HEADERS.decode(packed or b"")
@@ -229,22 +229,24 @@ class Publisher:
                 return self._producer.flush(CHECK_S)
             # The producer refreshes the metadata when a broker refuses a batch.
             for name, topic_id in topic_ids.items():
-                if not cluster.metadata.is_still(name, topic_id):
+                if not cluster.metadata.topic_still_has_id(name, topic_id):
                     raise errors.UnknownTopicIdError(f"topic {name!r} was deleted")
 
-    def _hold_expired(self, events: Sequence[Event], now: int) -> None:
+    def _hold_back_expired(self, events: Sequence[Event], now: int) -> None:
         release = f"UPDATE logeion_outbox SET deadline_ms = {now + WEEK_S * 1000}, retry_ms = NULL"
         reason = "it is older than publish_within, so consumers would not recognise a repeat. Delete it if the "
         reason += f"database comes from a backup. Else publish all such events: {release} WHERE deadline_ms < {now}"
         firsts = {event.key_hash: event for event in reversed(events)}
-        self._hold(sorted(event for event in firsts.values() if now > event.deadline_ms), "key_hash", reason)
+        self._hold_back_events(
+            sorted(event for event in firsts.values() if now > event.deadline_ms), "key_hash", reason
+        )
 
-    def _hold(self, events: Sequence[Event], column: str, reason: str) -> None:
+    def _hold_back_events(self, events: Sequence[Event], column: str, reason: str) -> None:
         """Leaves the events in the outbox, and keeps the later ones with the same value in ``column`` behind them."""
         now, first, ids = now_ms(), events[0], [event.event_id for event in events]
         wait_ms = min(max(now - first.saved_ms, 1000), RETRY_MAX_MS)
-        hold = f"UPDATE {self._sql.by_event_id('logeion_outbox')} SET error = ?, blocks = {column}, retry_ms = ?"
-        self._sql.run(f"{hold} WHERE event_id IN ({marks(ids)})", reason[:2000], now + wait_ms, *ids)
+        hold = f"UPDATE {self._sql.table_with_event_id_hint('logeion_outbox')} SET error = ?, blocks = {column}, retry_ms = ?"
+        self._sql.run(f"{hold} WHERE event_id IN ({placeholders(ids)})", reason[:2000], now + wait_ms, *ids)
         log.error(
             "row %d of logeion_outbox%s cannot be published to %r. Later events of its %s wait. Next try in %d s: %s",
             first.id, f", like {len(ids) - 1} more," if ids[1:] else "", first.topic, column.removesuffix("_hash"),

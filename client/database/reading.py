@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from ..aio.subscriber import Subscriber
-from ..blocking.background import background
+from ..blocking.background import get_background_loop
 from ..consumer.handout import Gathered, Handout
 from ..positions import TopicPartition
 from ..topics import Record
@@ -30,14 +30,14 @@ class StoredRecord:
 
 def read_records(subscriber: Subscriber[Any, Any], most: int, timeout_s: float) -> list[StoredRecord]:
     """Up to ``most`` records of a blocking consumer. Begins no span. Raises what ``Consumer.poll`` raises."""
-    subscriber.closing.check()
+    subscriber.closing.raise_if_closing()
     handout, gathered = subscriber.handout, Gathered()
-    handout.finish()
-    if not handout.gather(gathered, most):
+    handout.mark_records_finished()
+    if not handout.fill_batch(gathered, most):
         with subscriber.closing:
-            background().run(subscriber.fill(timeout_s))
-        handout.gather(gathered, most)
-    handout.hand_out(gathered)
+            get_background_loop().run(subscriber.fill(timeout_s))
+        handout.fill_batch(gathered, most)
+    handout.deliver_batch(gathered)
     return [
         StoredRecord(handout, position.tp, raw, record)
         for position, fetched, records in gathered.runs

@@ -20,8 +20,8 @@ from .. import clock, instance
 from ..arguments import checks_arguments
 from ..blocking.client import Client
 from .locks import Sweeper
-from .publisher import POLL_S, Publisher, Trouble, has_ready
-from .sql import OUTAGE_S, Sql, keep_running
+from .publisher import POLL_S, Publisher, Trouble, has_ready_events
+from .sql import OUTAGE_S, Sql, run_with_reconnects
 
 LEASE_S = 10.0
 
@@ -42,7 +42,7 @@ def run_relay(
         raise errors.ConfigError(f"until={until!r}: must be 'end' or None")
     relay = Relay(client, to_end=until == "end")
     with contextlib.closing(relay.progress):
-        keep_running("the outbox's relay", database, relay.steps, stop)
+        run_with_reconnects("the outbox's relay", database, relay.run_steps, stop)
 
 
 class Relay:
@@ -57,15 +57,15 @@ class Relay:
         self._seen: tuple[object, float] = None, 0.0  # another relay's lease, and since when it is unchanged
         self.progress: instance.Progress = instance.Progress("outbox relay")
 
-    def steps(self, sql: Sql) -> Generator[bool, None, None]:
+    def run_steps(self, sql: Sql) -> Generator[bool, None, None]:
         """Publishes on this connection. Each statement commits by itself, so a frozen relay holds no lock."""
         sql.set_autocommit(True)
-        sql.require("logeion_outbox")
+        sql.require_table("logeion_outbox")
         try:
-            with sql.reading_committed():
-                while not self._to_end or has_ready(sql):
-                    if outbox_id := self._lease(sql):
-                        yield from self._lead(sql, outbox_id)
+            with sql.read_committed_isolation():
+                while not self._to_end or has_ready_events(sql):
+                    if outbox_id := self._acquire_or_renew_lease(sql):
+                        yield from self._publish_while_leased(sql, outbox_id)
                     else:
                         time.sleep(POLL_S)
                         yield False
@@ -77,12 +77,12 @@ class Relay:
             with contextlib.suppress(Exception):
                 sql.run("UPDATE logeion_outbox_relay SET relay = '' WHERE id = 1 AND relay = ?", self._name)
 
-    def _lease(self, sql: Sql) -> str | None:
+    def _acquire_or_renew_lease(self, sql: Sql) -> str | None:
         """Takes or renews the lease. Returns the outbox's id, or None while another relay has the lease."""
         self.progress.alive()
         select = "SELECT outbox_id, relay, heartbeat FROM logeion_outbox_relay"
         while not (rows := sql.run(select)):
-            sql.insert("logeion_outbox_relay", "id", id=1, outbox_id=uuid.uuid4().hex, relay="", heartbeat=0)
+            sql.insert_or_lock("logeion_outbox_relay", "id", id=1, outbox_id=uuid.uuid4().hex, relay="", heartbeat=0)
         outbox_id, holder, heartbeat = rows[0]
         if self._seen[0] != rows[0]:
             self._seen = rows[0], clock.now()
@@ -92,7 +92,7 @@ class Relay:
         sql.run(renew, self._name, heartbeat)
         return outbox_id if sql.run(select)[0][1] == self._name else None
 
-    def _lead(self, sql: Sql, outbox_id: str) -> Iterator[bool]:
+    def _publish_while_leased(self, sql: Sql, outbox_id: str) -> Iterator[bool]:
         """Publishes until the lease is lost."""
         shared = instance.SharedId(f"logeion-outbox.{outbox_id}")
         producer = self._client.producer(transactional_id=shared, max_block_ms=5_000, linger_ms=5)
@@ -104,20 +104,20 @@ class Relay:
             while True:
                 if has_worked := publisher.step():
                     sweeper.step()
-                elif self._to_end and self._is_at_end(sql):
+                elif self._to_end and self._is_outbox_drained(sql):
                     return
                 else:
                     time.sleep(POLL_S)
                 yield has_worked
                 if clock.now() - renewed > LEASE_S / 10:
                     renewed = clock.now()
-                    if self._lease(sql) != outbox_id:
+                    if self._acquire_or_renew_lease(sql) != outbox_id:
                         return
                     sweeper.step()
 
-    def _is_at_end(self, sql: Sql) -> bool:
+    def _is_outbox_drained(self, sql: Sql) -> bool:
         """Whether no event is ready. Raises the error of a topic that stays unavailable."""
         for trouble in self._troubles.values():
             if trouble.error is not None and clock.now() - trouble.since > OUTAGE_S:
                 raise trouble.error
-        return not has_ready(sql)
+        return not has_ready_events(sql)

@@ -18,7 +18,7 @@ from logeion.wire.errors import ConfigError
 
 from .. import clock
 from ..errors import ArgumentError, ClientError
-from .failures import codes, is_temporary
+from .failures import database_error_codes, is_temporary
 
 # The dialect by the name of a driver's package, of Django's vendor, or of SQLAlchemy's dialect.
 DIALECTS = {
@@ -36,12 +36,12 @@ MYSQL_DELETE = "/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VA
 log: logging.Logger = logging.getLogger("logeion.database")
 
 
-def digest(*parts: object) -> str:
+def hash_parts(*parts: object) -> str:
     """32 hex digits that stand for these names, numbers and bytes."""
     return hashlib.sha256(ascii(parts).encode()).hexdigest()[:32]
 
 
-def _packages(thing: object) -> list[str]:
+def _class_package_names(thing: object) -> list[str]:
     """The packages of its classes. A tracer's proxy has the class of its connection in ``__class__``."""
     return [kind.__module__.partition(".")[0] for kind in thing.__class__.__mro__]
 
@@ -71,7 +71,7 @@ class Sql:
             rows = cursor.fetchall() if cursor.description else ()
             return [tuple(row.values() if isinstance(row, Mapping) else row) for row in rows]
 
-    def type_code(self, select: str) -> object:
+    def first_column_type_code(self, select: str) -> object:
         """The driver's code for the type of the statement's first column."""
         with contextlib.closing(self.connection.cursor()) as cursor:
             cursor.execute(select)
@@ -79,18 +79,20 @@ class Sql:
             cursor.fetchall()
             return code
 
-    def require(self, table: str) -> None:
+    def require_table(self, table: str) -> None:
         """Raises ConfigError if the table is missing."""
         try:
             self.run(f"SELECT 1 FROM {table} WHERE 1 = 0")
         except Exception as error:
-            if NO_TABLE.intersection(codes(error)) or re.search("no such table|does not exist", str(error)):
+            if NO_TABLE.intersection(database_error_codes(error)) or re.search(
+                "no such table|does not exist", str(error)
+            ):
                 raise ConfigError(
                     f"the database has no table {table}: call create_tables() once, and commit"
                 ) from error
             raise
 
-    def insert(self, table: str, key: str = "", /, **row: object) -> None:
+    def insert_or_lock(self, table: str, key: str = "", /, **row: object) -> None:
         """Inserts a row. If a row has the same values in the columns ``key``, locks that row instead."""
         places = dict.fromkeys(row, "?")
         for name, value in row.items():
@@ -103,18 +105,18 @@ class Sql:
             statement += f" {conflict} {column} = {table}.{column}"
         self.run(statement, *row.values())
 
-    def delete(self, table: str, ids: Sequence[str]) -> None:
+    def delete_by_event_ids(self, table: str, ids: Sequence[str]) -> None:
         """Deletes the rows with these values in the unique column ``event_id``."""
         for start in range(0, len(ids), PARAMETERS_MAX):
             some = ids[start : start + PARAMETERS_MAX]
             if self.dialect == "mysql":  # for a long list after IN, MariaDB's DELETE ignores FORCE INDEX
                 wanted = " UNION ALL ".join(["SELECT ? AS wanted"] * len(some))
-                rows = f"({wanted}) ids STRAIGHT_JOIN {self.by_event_id(table)} ON event_id = wanted"
+                rows = f"({wanted}) ids STRAIGHT_JOIN {self.table_with_event_id_hint(table)} ON event_id = wanted"
                 self.run(f"{MYSQL_DELETE} {table} FROM {rows}", *some)
             else:
-                self.run(f"DELETE FROM {table} WHERE event_id IN ({marks(some)})", *some)
+                self.run(f"DELETE FROM {table} WHERE event_id IN ({placeholders(some)})", *some)
 
-    def by_event_id(self, table: str) -> str:
+    def table_with_event_id_hint(self, table: str) -> str:
         """The table, for a statement that changes rows by their ``event_id``."""
         # InnoDB would scan a small table, and wait for each row that an open transaction has inserted.
         return f"{table} FORCE INDEX (event_id)" if self.dialect == "mysql" else table
@@ -125,25 +127,25 @@ class Sql:
 
     def in_transaction(self) -> bool:
         """Whether the next write waits for a commit."""
-        driver = self._driver()
+        driver = self._driver_connection()
         if self.dialect == "sqlite":
             begins = driver.isolation_level is not None and getattr(driver, "autocommit", None) is not True
             return bool(driver.in_transaction or begins)
-        if not self._commits_by_itself(driver):
+        if not self._is_autocommit(driver):
             return True
         if self.dialect == "postgresql":
             self.run("SELECT 1")  # psycopg2's `with connection` sends BEGIN only with the first statement
             return bool(driver.info.transaction_status if hasattr(driver, "info") else driver.is_in_transaction())
         try:
-            with self.kept_open():  # mysqlclient does not tell whether BEGIN was sent
+            with self.guard_open_transaction():  # mysqlclient does not tell whether BEGIN was sent
                 return True
         except TransactionEndedError:
             return False
 
-    def _commits_by_itself(self, driver: Any) -> bool:
+    def _is_autocommit(self, driver: Any) -> bool:
         return bool(driver.get_autocommit() if hasattr(driver, "get_autocommit") else driver.autocommit)
 
-    def _driver(self) -> Any:
+    def _driver_connection(self) -> Any:
         return self.connection
 
     def set_autocommit(self, on: bool) -> None:
@@ -158,16 +160,16 @@ class Sql:
         else:
             self.connection.autocommit = on
 
-    def prepare_nothing(self) -> None:
+    def disable_prepared_statements(self) -> None:
         """Keeps psycopg from preparing statements. Behind PgBouncer, the next transaction may not find them."""
-        if hasattr(driver := self._driver(), "prepare_threshold"):
+        if hasattr(driver := self._driver_connection(), "prepare_threshold"):
             driver.prepare_threshold = None
 
-    def discard(self) -> None:
+    def discard_connection(self) -> None:
         """Makes the next attempt connect again, also if the library keeps connections. The server may have changed."""
 
     @contextlib.contextmanager
-    def reading_committed(self) -> Iterator[None]:
+    def read_committed_isolation(self) -> Iterator[None]:
         """A block that sees no uncommitted rows. PostgreSQL never shows any."""
         levels = "SHOW SESSION VARIABLES WHERE Variable_name IN ('tx_isolation', 'transaction_isolation')"
         if self.dialect == "mysql" and "UNCOMMITTED" in str(self.run(levels)):
@@ -196,14 +198,16 @@ class Sql:
             raise
 
     @contextlib.contextmanager
-    def kept_open(self) -> Iterator[None]:
+    def guard_open_transaction(self) -> Iterator[None]:
         """A block of the application's code. Raises TransactionEndedError."""
         self.run("SAVEPOINT logeion")
         yield
         try:
             self.run("RELEASE SAVEPOINT logeion")
         except Exception as error:
-            if NO_SAVEPOINT.intersection(codes(error)) or re.search("no such savepoint|does not exist", str(error)):
+            if NO_SAVEPOINT.intersection(database_error_codes(error)) or re.search(
+                "no such savepoint|does not exist", str(error)
+            ):
                 hint = "do not commit in the handler, and let the database's errors pass"
                 raise TransactionEndedError("the handler has committed or rolled back the transaction", hint) from error
             raise
@@ -239,7 +243,7 @@ class DjangoSql(Sql):
         ]
         return errors
 
-    def discard(self) -> None:
+    def discard_connection(self) -> None:
         for connection in importlib.import_module("django.db").connections.all():  # a handler may use any alias
             if not connection.in_atomic_block:
                 with contextlib.suppress(Exception):
@@ -268,7 +272,7 @@ class AlchemySql(Sql):
             self.connection.commit()  # a listener may have sent BEGIN, as is usual for SQLite
         return rows
 
-    def type_code(self, select: str) -> object:
+    def first_column_type_code(self, select: str) -> object:
         with contextlib.closing(self.connection.exec_driver_sql(select)) as result:
             code = result.cursor.description[0][1]
             result.fetchall()
@@ -279,15 +283,15 @@ class AlchemySql(Sql):
             self.connection.begin()  # as the next statement would; a listener may send BEGIN
         return super().in_transaction()
 
-    def _commits_by_itself(self, driver: Any) -> bool:
+    def _is_autocommit(self, driver: Any) -> bool:
         # asyncpg has no such setting, but SQLAlchemy's adapter of it has.
         adapter = self.connection.connection.dbapi_connection
-        return super()._commits_by_itself(driver if hasattr(driver, "autocommit") else adapter)
+        return super()._is_autocommit(driver if hasattr(driver, "autocommit") else adapter)
 
-    def _driver(self) -> Any:
+    def _driver_connection(self) -> Any:
         return self.connection.connection.driver_connection
 
-    def discard(self) -> None:
+    def discard_connection(self) -> None:
         if self.dialect != "sqlite" and not self.connection.closed:  # a database in memory would be lost
             self.connection.invalidate()
 
@@ -307,7 +311,7 @@ class AlchemySql(Sql):
         except Exception:
             with contextlib.suppress(Exception):  # SQLite keeps a transaction open whose COMMIT has failed
                 self.connection.rollback()
-                self._driver().rollback()
+                self._driver_connection().rollback()
             raise
 
 
@@ -315,14 +319,14 @@ class AlchemySql(Sql):
 Steps = Callable[[Sql], Generator[bool, None, None]]
 
 
-def marks(values: Sequence[object] | Mapping[str, object]) -> str:
+def placeholders(values: Sequence[object] | Mapping[str, object]) -> str:
     """A ``?`` for each value."""
     return ", ".join("?" * len(values))
 
 
-def sql_of(connection: Any) -> Sql:
+def adapt_connection(connection: Any) -> Sql:
     """The adapter for a connection of the application. Raises ArgumentError."""
-    packages = _packages(connection)
+    packages = _class_package_names(connection)
     if "django" in packages and hasattr(connection, "vendor"):
         return DjangoSql(connection)
     if "sqlalchemy" in packages:
@@ -342,15 +346,15 @@ def sql_of(connection: Any) -> Sql:
 
 
 def _connect(database: Any) -> Sql:
-    packages = _packages(database)
+    packages = _class_package_names(database)
     if "django" in packages:
-        if (sql := sql_of(database)).in_transaction():
+        if (sql := adapt_connection(database)).in_transaction():
             raise ConfigError("the relay and the consumer commit by themselves: call them outside of atomic()")
         return sql
     if "sqlalchemy" in packages and hasattr(database, "dispose") and not hasattr(database, "sync_engine"):
-        return sql_of(database.connect())
+        return adapt_connection(database.connect())
     if callable(database) and "sqlalchemy" not in packages and not hasattr(database, "cursor"):
-        return sql_of(database())
+        return adapt_connection(database())
     raise ArgumentError(
         "database must be Django's connection, SQLAlchemy's blocking Engine, or a function that opens a connection, "
         f"not {type(database).__name__}"
@@ -358,21 +362,21 @@ def _connect(database: Any) -> Sql:
 
 
 @contextlib.contextmanager
-def _connected(database: Any) -> Iterator[Sql]:
+def _managed_connection(database: Any) -> Iterator[Sql]:
     sql = _connect(database)
     try:
-        sql.prepare_nothing()
+        sql.disable_prepared_statements()
         yield sql
     except Exception as error:
         if is_temporary(error):
-            sql.discard()
+            sql.discard_connection()
         raise
     finally:
         with contextlib.suppress(Exception):  # some drivers refuse to close a lost connection
             sql.connection.close()
 
 
-def keep_running(what: str, database: Any, steps: Steps, stop: threading.Event | None) -> None:
+def run_with_reconnects(what: str, database: Any, steps: Steps, stop: threading.Event | None) -> None:
     """Runs ``steps`` to their end or until ``stop``. After a temporary error they begin again on a new connection.
 
     Raises the error once no step has succeeded for ``OUTAGE_S``.
@@ -381,7 +385,7 @@ def keep_running(what: str, database: Any, steps: Steps, stop: threading.Event |
     failing_since: float | None = None
     while not stop.is_set():
         try:
-            with _connected(database) as sql:
+            with _managed_connection(database) as sql:
                 began = clock.now()
                 with contextlib.closing(steps(sql)) as running:
                     for has_worked in running:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from .sql import sql_of
+from .sql import adapt_connection
 
 # Indexes are written as UNIQUE constraints, because MySQL has no CREATE INDEX IF NOT EXISTS.
 TABLES = {
@@ -45,7 +45,7 @@ def create_tables(connection: Any) -> None:
     ``connection`` is what ``save_event`` takes. Call this in a migration, and commit afterwards. MySQL and MariaDB
     commit the open transaction at once.
     """
-    sql = sql_of(connection)
+    sql = adapt_connection(connection)
     serial, binary, options = TYPES[sql.dialect]
     for name, columns in TABLES.items():
         # Connector/Python can raise MySQL's warning that the table exists.

@@ -41,13 +41,13 @@ class NestedIntegers:
         self._with_nulls: set[str] = set()
         self._large: set[str] = set()
 
-    def check(self, batch: Any) -> None:
+    def warn_if_precision_lost(self, batch: Any) -> None:
         """Looks at one more batch."""
         for column in self._columns:
-            for path, numbers in _integers(column, batch[column]):
+            for path, numbers in _nested_integer_arrays(column, batch[column]):
                 if numbers.null_count:
                     self._with_nulls.add(path)
-                if _is_large(numbers):
+                if _exceeds_float_precision(numbers):
                     self._large.add(path)
         if self._columns and (rounded := self._with_nulls & self._large):
             self._columns = []
@@ -58,17 +58,17 @@ class NestedIntegers:
             )
 
 
-def _is_large(numbers: Any) -> bool:
+def _exceeds_float_precision(numbers: Any) -> bool:
     import pyarrow.compute
 
     return any(abs(bound or 0) > _EXACT_MAX for bound in pyarrow.compute.min_max(numbers).as_py().values())
 
 
-def _integers(path: str, array: Any) -> Iterator[tuple[str, Any]]:
+def _nested_integer_arrays(path: str, array: Any) -> Iterator[tuple[str, Any]]:
     if pa.types.is_integer(array.type):
         yield path, array
     elif pa.types.is_struct(array.type):
         for field, part in zip(array.type, array.flatten(), strict=True):
-            yield from _integers(f"{path}.{field.name}", part)
+            yield from _nested_integer_arrays(f"{path}.{field.name}", part)
     elif array.type.num_fields:
-        yield from _integers(path, array.values)
+        yield from _nested_integer_arrays(path, array.values)

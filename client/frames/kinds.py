@@ -36,22 +36,22 @@ _WIDER = {frozenset(("int", "float")): FLOAT} | {
 }
 
 
-def collection(name: str, item: Kind) -> Kind:
+def collection_kind(name: str, item: Kind) -> Kind:
     """A "list", or a "map" with keys of text."""
     return Kind(name, {"": item})
 
 
-def decimal(precision: int, scale: int) -> Kind:
+def decimal_kind(precision: int, scale: int) -> Kind:
     """A decimal; text if it has more digits than data frames hold."""
     return Kind("decimal", precision=precision, scale=scale) if 0 < precision <= DIGITS_MAX else TEXT
 
 
-def merged(kinds: Iterable[Kind]) -> Kind:
+def merge_kinds(kinds: Iterable[Kind]) -> Kind:
     """The type that holds the values of all these types. Types that have nothing in common become JSON text."""
-    return functools.reduce(_both, kinds, NULL)
+    return functools.reduce(_merge_two_kinds, kinds, NULL)
 
 
-def _both(first: Kind, second: Kind) -> Kind:
+def _merge_two_kinds(first: Kind, second: Kind) -> Kind:
     if first == second or second == NULL:
         return first
     if first == NULL:
@@ -60,24 +60,27 @@ def _both(first: Kind, second: Kind) -> Kind:
         return _WIDER.get(frozenset((first.name, second.name)), JSON)
     if first.name == "decimal":
         scale = max(first.scale, second.scale)
-        return decimal(max(first.precision - first.scale, second.precision - second.scale) + scale, scale)
+        return decimal_kind(max(first.precision - first.scale, second.precision - second.scale) + scale, scale)
     names = first.parts | second.parts
-    return Kind(first.name, {name: _both(first.parts.get(name, NULL), second.parts.get(name, NULL)) for name in names})
+    return Kind(
+        first.name,
+        {name: _merge_two_kinds(first.parts.get(name, NULL), second.parts.get(name, NULL)) for name in names},
+    )
 
 
-def lost_column(before: Kind, now: Kind) -> str | None:
+def find_incompatible_column(before: Kind, now: Kind) -> str | None:
     """The path of a column that ``now`` lacks, or has with another type. None if ``now`` only adds columns."""
     if (before.name, before.precision, before.scale) != (now.name, now.precision, now.scale):
         return ""
     for name, part in before.parts.items():
-        if (below := lost_column(part, now.parts[name]) if name in now.parts else "") is not None:
+        if (below := find_incompatible_column(part, now.parts[name]) if name in now.parts else "") is not None:
             return ".".join(filter(None, (name, below)))
     return None
 
 
-def width(kind: Kind) -> int:
+def count_columns(kind: Kind) -> int:
     """The number of columns, with the nested ones."""
-    return 1 + sum(map(width, kind.parts.values()))
+    return 1 + sum(map(count_columns, kind.parts.values()))
 
 
 class Path:
@@ -88,7 +91,7 @@ class Path:
         # A small schema that uses each of its types twice can stand for billions of columns.
         self._budget = budget or Budget("making columns of the schema", "read the topic by a smaller type, or as bytes")
 
-    def into(self, part: object) -> Path | None:
+    def descend_into(self, part: object) -> Path | None:
         """The way on into this part. None if the part contains itself, or lies too deep. Raises SchemaLimitError."""
         self._budget.spend()
         if part in self._outer or len(self._outer) >= DEPTH_MAX:

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any, cast
 
 from logeion.schemas import Schema
 from logeion.schemas.avro.logical import to_text
-from logeion.schemas.avro.reading import is_ambiguous
+from logeion.schemas.avro.reading import is_ambiguous_union
 from logeion.schemas.avro.types import Type
 
 from . import kinds
-from .kinds import JSON, NULL, Kind, Path, collection, merged
+from .kinds import JSON, NULL, Kind, Path, collection_kind, merge_kinds
 
 if TYPE_CHECKING:
     from logeion.schemas.avro.schema import AvroSchema
@@ -20,11 +20,11 @@ if TYPE_CHECKING:
     from logeion.schemas.protobuf.schema import ProtobufSchema
 
 
-def _table(*rows: tuple[Kind, str]) -> dict[str, Kind]:
+def _index_kinds_by_name(*rows: tuple[Kind, str]) -> dict[str, Kind]:
     return {name: kind for kind, names in rows for name in names.split()}
 
 
-AVRO_KINDS: dict[str, Kind] = _table(
+AVRO_KINDS: dict[str, Kind] = _index_kinds_by_name(
     (NULL, "null"),
     (kinds.BOOL, "boolean"),
     (kinds.INT, "int long"),
@@ -36,10 +36,12 @@ AVRO_KINDS: dict[str, Kind] = _table(
     (kinds.MOMENT, "timestamp-millis timestamp-micros"),
     (kinds.LOCAL_MOMENT, "local-timestamp-millis local-timestamp-micros"),
 )
-_JSON_KINDS = _table((NULL, "null"), (kinds.BOOL, "boolean"), (kinds.INT, "integer"), (kinds.FLOAT, "number"))
+_JSON_KINDS = _index_kinds_by_name(
+    (NULL, "null"), (kinds.BOOL, "boolean"), (kinds.INT, "integer"), (kinds.FLOAT, "number")
+)
 _JSON_FORMATS = {"date-time": kinds.MOMENT, "date": kinds.DATE}
 _JSON_TYPES = {type(None): "null", bool: "boolean", int: "integer", float: "number", str: "string", list: "array"}
-_PROTOBUF_KINDS = _table(
+_PROTOBUF_KINDS = _index_kinds_by_name(
     (kinds.BOOL, "bool"),
     (kinds.INT, "int32 int64 sint32 sint64 sfixed32 sfixed64 uint32 fixed32"),
     (kinds.UINT, "uint64 fixed64"),
@@ -57,70 +59,82 @@ def kind_of_schema(schema: Schema, indexes: tuple[int, ...] | None = None, paylo
     Raises SchemaError.
     """
     if schema.format == "AVRO":
-        return _of_avro(cast("AvroSchema", schema).root, Path())
+        return _kind_of_avro_type(cast("AvroSchema", schema).root, Path())
     if schema.format == "JSON":
-        return _of_json([cast("JsonSchema", schema).root], Path())
+        return _kind_of_json_schema([cast("JsonSchema", schema).root], Path())
     file = cast("ProtobufSchema", schema)
     if indexes is not None:
-        return kind_of_message(file.descriptor(indexes, payload), Path())
-    messages = [file.descriptor(path) for path in file.record_paths()]
-    parts = {name for message in messages for name in _used_by(message) if name != message.full_name}
+        return kind_of_message(file.message_descriptor(indexes, payload), Path())
+    messages = [file.message_descriptor(path) for path in file.record_index_paths()]
+    parts = {name for message in messages for name in _referenced_message_names(message) if name != message.full_name}
     outermost = [message for message in messages if message.containing_type is None and message.full_name not in parts]
     path = Path()
-    return merged(kind_of_message(message, path) for message in outermost or messages[:1])
+    return merge_kinds(kind_of_message(message, path) for message in outermost or messages[:1])
 
 
-def _of_avro(node: Type, path: Path) -> Kind:
+def _kind_of_avro_type(node: Type, path: Path) -> Kind:
     if node.kind == "union":
-        branches = {branch.label: _of_avro(branch, path) for branch in node.inner if branch.kind != "null"}
-        return Kind("struct", branches) if is_ambiguous(node) else merged(branches.values())
-    if (inner := path.into(node)) is None:
+        branches = {
+            branch.branch_name: _kind_of_avro_type(branch, path) for branch in node.inner if branch.kind != "null"
+        }
+        return Kind("struct", branches) if is_ambiguous_union(node) else merge_kinds(branches.values())
+    if (inner := path.descend_into(node)) is None:
         return JSON
     if node.kind == "record":
-        return Kind("struct", {name: _of_avro(field.type, inner) for name, field in node.fields.items()})
+        return Kind("struct", {name: _kind_of_avro_type(field.type, inner) for name, field in node.fields.items()})
     if node.kind in ("array", "map"):
-        return collection("list" if node.kind == "array" else "map", _of_avro(node.inner[0], inner))
+        return collection_kind("list" if node.kind == "array" else "map", _kind_of_avro_type(node.inner[0], inner))
     if to_text(node, 0 if node.kind in ("int", "long") else bytes(min(node.size, 16))) is None:
         return AVRO_KINDS[node.kind]  # it has no logical type, or one that is not valid here
     if node.properties["logicalType"] == "decimal":
-        return kinds.decimal(node.properties["precision"], node.properties.get("scale", 0))
+        return kinds.decimal_kind(node.properties["precision"], node.properties.get("scale", 0))
     return AVRO_KINDS[node.properties["logicalType"]]
 
 
-def _of_json(nodes: list[Node], path: Path) -> Kind:
+def _kind_of_json_schema(nodes: list[Node], path: Path) -> Kind:
     """The type of the values that fit all of these nodes."""
-    if (inner := path.into(nodes)) is None:
+    if (inner := path.descend_into(nodes)) is None:
         return JSON
     parts = list(dict.fromkeys(nodes))
     for part in parts:  # grows meanwhile
         parts += [more for more in part.keywords.get("allOf", ()) if more not in parts]
 
-    def every(keyword: str) -> list[Any]:
+    def keyword_values(keyword: str) -> list[Any]:
         return [part.keywords[keyword] for part in parts if keyword in part.keywords]
 
-    if [] in every("enum"):
+    if [] in keyword_values("enum"):
         return NULL
-    listed = [[_JSON_TYPES.get(type(value), "object") for value in values] for values in every("enum")]
-    names = next(iter(every("type") + listed), ["object"] if every("properties") else [])
-    options = [_of_json([option], inner) for options in every("anyOf") + every("oneOf") for option in options]
+    listed = [[_JSON_TYPES.get(type(value), "object") for value in values] for values in keyword_values("enum")]
+    names = next(iter(keyword_values("type") + listed), ["object"] if keyword_values("properties") else [])
+    options = [
+        _kind_of_json_schema([option], inner)
+        for options in keyword_values("anyOf") + keyword_values("oneOf")
+        for option in options
+    ]
     found = []
     for name in names:
         if name == "string":
             found.append(next((_JSON_FORMATS[p.format] for p in parts if p.format in _JSON_FORMATS), kinds.TEXT))
         elif name == "array":
-            items = [] if every("prefixItems") else every("items")
-            found.append(collection("list", _of_json(items, inner)) if items else JSON)
+            items = [] if keyword_values("prefixItems") else keyword_values("items")
+            found.append(collection_kind("list", _kind_of_json_schema(items, inner)) if items else JSON)
         elif name != "object":
             found.append(_JSON_KINDS[name])
-        elif fields := [field for properties in every("properties") for field in properties]:
-            of_field = {field: [each[field] for each in every("properties") if field in each] for field in fields}
-            found.append(Kind("struct", {field: _of_json(some, inner) for field, some in of_field.items()}))
+        elif fields := [field for properties in keyword_values("properties") for field in properties]:
+            of_field = {
+                field: [each[field] for each in keyword_values("properties") if field in each] for field in fields
+            }
+            found.append(Kind("struct", {field: _kind_of_json_schema(some, inner) for field, some in of_field.items()}))
         elif not any(option.name == "struct" for option in options):
-            item = JSON if every("patternProperties") else _of_json(every("additionalProperties"), inner)
-            found.append(JSON if item in (JSON, NULL) else collection("map", item))
+            item = (
+                JSON
+                if keyword_values("patternProperties")
+                else _kind_of_json_schema(keyword_values("additionalProperties"), inner)
+            )
+            found.append(JSON if item in (JSON, NULL) else collection_kind("map", item))
     # Beside a type, the options only restrict the values. But they may name further fields.
     found += [option for option in options if not names or option.name == "struct"]
-    return merged(found) if found else JSON
+    return merge_kinds(found) if found else JSON
 
 
 def kind_of_message(message: Any, path: Path) -> Kind:
@@ -128,25 +142,25 @@ def kind_of_message(message: Any, path: Path) -> Kind:
     if message.full_name in _PROTOBUF_KINDS:
         return _PROTOBUF_KINDS[message.full_name]
     if message.file.name == "google/protobuf/wrappers.proto":
-        return _of_field(message.fields[0], path)
-    if (inner := path.into(message.full_name)) is None:
+        return _kind_of_protobuf_field(message.fields[0], path)
+    if (inner := path.descend_into(message.full_name)) is None:
         return JSON
-    return Kind("struct", {field.name: _of_field(field, inner) for field in message.fields})
+    return Kind("struct", {field.name: _kind_of_protobuf_field(field, inner) for field in message.fields})
 
 
-def _of_field(field: Any, path: Path) -> Kind:
-    from logeion.schemas.protobuf.messages import kind_of
+def _kind_of_protobuf_field(field: Any, path: Path) -> Kind:
+    from logeion.schemas.protobuf.messages import field_type_name
 
     message = field.message_type
     if message is not None and message.GetOptions().map_entry:
-        return collection("map", _of_field(message.fields_by_name["value"], path))
-    path.into(field)  # counts the column
-    kind = _PROTOBUF_KINDS[kind_of(field)] if message is None else kind_of_message(message, path)
+        return collection_kind("map", _kind_of_protobuf_field(message.fields_by_name["value"], path))
+    path.descend_into(field)  # counts the column
+    kind = _PROTOBUF_KINDS[field_type_name(field)] if message is None else kind_of_message(message, path)
     # The library's old releases have only ``label``, and the new ones only ``is_repeated``.
     repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
-    return collection("list", kind) if repeated else kind
+    return collection_kind("list", kind) if repeated else kind
 
 
-def _used_by(message: Any) -> Iterator[str]:
+def _referenced_message_names(message: Any) -> Iterator[str]:
     for inner in (field.message_type for field in message.fields if field.message_type is not None):
-        yield from _used_by(inner) if inner.GetOptions().map_entry else [inner.full_name]
+        yield from _referenced_message_names(inner) if inner.GetOptions().map_entry else [inner.full_name]

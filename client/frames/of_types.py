@@ -14,8 +14,8 @@ import msgspec
 
 from logeion.wire.errors import ConfigError
 
-from ..codecs.shapes import scalar_of
-from .kinds import DURATION, JSON, NULL, TAG, TEXT, Kind, Path, collection, decimal, merged
+from ..codecs.shapes import scalar_shape
+from .kinds import DURATION, JSON, NULL, TAG, TEXT, Kind, Path, collection_kind, decimal_kind, merge_kinds
 from .of_schemas import AVRO_KINDS
 
 _WRAPPERS = (Annotated, typing.Final, typing.Required, typing.NotRequired)
@@ -30,34 +30,34 @@ def kind_of_type(hint: Any, path: Path, notes: tuple[Any, ...] = ()) -> Kind:
     if hasattr(hint, "__supertype__"):
         return kind_of_type(hint.__supertype__, path, notes)
     if origin in (Union, UnionType):
-        return merged(kind_of_type(branch, path, notes) for branch in arguments)
+        return merge_kinds(kind_of_type(branch, path, notes) for branch in arguments)
     if origin is Literal:
-        return merged(kind_of_type(type(choice), path) for choice in arguments)
+        return merge_kinds(kind_of_type(type(choice), path) for choice in arguments)
     if isinstance(hint, enum.EnumType):
-        return merged(kind_of_type(type(member.value), path) for member in list[Any](hint))
+        return merge_kinds(kind_of_type(type(member.value), path) for member in list[Any](hint))
     if hint is timedelta or hint is msgspec.UnsetType:
         return DURATION if hint is timedelta else NULL
     try:
-        scalar = scalar_of(hint, notes, "a column")
+        scalar = scalar_shape(hint, notes, "a column")
     except ConfigError:
         return TEXT  # a Decimal that states its digits, but not its places
     if scalar is not None:
         if scalar.logical == "decimal":
-            return decimal(scalar.precision, scalar.scale)
+            return decimal_kind(scalar.precision, scalar.scale)
         return AVRO_KINDS[scalar.logical or scalar.avro]
-    if (inner := path.into(hint)) is None:
+    if (inner := path.descend_into(hint)) is None:
         return JSON
     if type(hint).__name__ == "TypeAliasType":
         return kind_of_type(hint.__value__, inner, notes)
     if arguments and (origin in _LISTS or (origin is tuple and arguments[1:] == (...,))):
-        return collection("list", kind_of_type(arguments[0], inner))
+        return collection_kind("list", kind_of_type(arguments[0], inner))
     if arguments and origin in (dict, abc.Mapping, abc.MutableMapping):
         item = kind_of_type(arguments[1], inner)
-        return JSON if item == JSON else collection("map", item)
-    return _of_class(hint, inner)
+        return JSON if item == JSON else collection_kind("map", item)
+    return _kind_of_class(hint, inner)
 
 
-def _of_class(hint: Any, path: Path) -> Kind:
+def _kind_of_class(hint: Any, path: Path) -> Kind:
     named = get_origin(hint) or hint
     tag = {}
     if not isinstance(named, type):

@@ -7,19 +7,19 @@ from functools import partial
 from typing import Any, NamedTuple, get_args
 
 from logeion.schemas import Schema, SchemaError
-from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, unframe
+from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, parse_wire_format
 from logeion.wire.errors import ConfigError
 
-from ..codecs import SchemaDefinition, parsed
+from ..codecs import SchemaDefinition, parse_registry_schema
 from ..errors import RegistryError
 from ..net.cluster import Cluster
 from ..registry.access import NoRegistryError
 from ..registry.api import NO_SCHEMA, NO_SUBJECT, Registry, Stored, subject_path
-from ..registry.errands import keep
+from ..registry.errands import put_with_eviction
 from ..registry.readers import Readers, SchemaNeededError
 from ..topics import ReadPart, Topic
-from .cells import Convert, converter
-from .kinds import BYTES, Kind, Path, lost_column, merged
+from .cells import Convert, build_cell_converter
+from .kinds import BYTES, Kind, Path, find_incompatible_column, merge_kinds
 from .of_schemas import kind_of_message, kind_of_schema
 from .of_types import kind_of_type
 
@@ -35,7 +35,7 @@ class Part(NamedTuple):
     read: ReadPart
 
 
-def parts_of(
+def build_key_value_decoders(
     cluster: Cluster, run: Run, topic: str | Topic[Any, Any], subjects: Sequence[str], text: bool
 ) -> tuple[Part, Part]:
     """The keys and the values. Raises ConfigError, RegistryError."""
@@ -43,57 +43,61 @@ def parts_of(
         if isinstance(topic, Topic):
             if subjects or text:
                 raise ConfigError("a Topic has its own types: subjects and text need a topic's name instead")
-            return _typed(cluster, run, topic, "key"), _typed(cluster, run, topic, "value")
+            return _decoder_from_topic_type(cluster, run, topic, "key"), _decoder_from_topic_type(
+                cluster, run, topic, "value"
+            )
         plain: Any = str if text else bytes
         untyped = Topic(topic, key=plain, value=plain)
         registry = Registry(cluster, cluster.deadline_s)
         found = []
         for part, named in (("key", ()), ("value", subjects)):
-            sources = run(_versions(registry, named or [f"{topic}-{part}"], must_exist=bool(named)))
+            sources = run(_fetch_schema_versions(registry, named or [f"{topic}-{part}"], must_exist=bool(named)))
             found.append(
-                _Registered(registry, run, part, sources).part() if sources else _typed(cluster, run, untyped, part)
+                _Registered(registry, run, part, sources).to_part()
+                if sources
+                else _decoder_from_topic_type(cluster, run, untyped, part)
             )
         return found[0], found[1]
     except SchemaError as error:
         raise ConfigError(str(error)) from error
 
 
-def _typed(cluster: Cluster, run: Run, topic: Topic[Any, Any], part: str) -> Part:
+def _decoder_from_topic_type(cluster: Cluster, run: Run, topic: Topic[Any, Any], part: str) -> Part:
     hint = topic.types[0 if part == "key" else 1]
     if hint is bytes:
         return Part(BYTES, lambda data, headers: data)
     codec = topic.schemas.get(part)
     if codec is not None and codec.source.format == "PROTOBUF":
-        kind, cell = _of_protobuf(hint)
+        kind, cell = _protobuf_kind_and_converter(hint)
     else:
         kind = kind_of_type(hint, Path())
-        cell = converter(kind)
+        cell = build_cell_converter(kind)
     if codec is None:
         decode = topic.decode_key if part == "key" else topic.decode_value
         return Part(kind, lambda data, headers: cell(decode(data)))
     readers = Readers(cluster)
-    by_schema = readers.part(part, codec)
+    by_schema = readers.key_or_value_decoder(part, codec)
 
     def read(data: bytes, headers: Headers) -> Any:
         while True:
             try:
                 return cell(by_schema(data, headers))
             except SchemaNeededError as needed:
-                run(readers.fetch(needed))
+                run(readers.fetch_schema(needed))
 
     return Part(kind, read)
 
 
-def _of_protobuf(hint: Any) -> tuple[Kind, Convert]:
+def _protobuf_kind_and_converter(hint: Any) -> tuple[Kind, Convert]:
     from logeion.schemas.protobuf.schema import as_json
 
     message = next(each for each in (hint, *get_args(hint)) if hasattr(each, "DESCRIPTOR"))
     kind = kind_of_message(message.DESCRIPTOR, Path())
-    cell = converter(kind)
+    cell = build_cell_converter(kind)
     return kind, lambda value: cell(as_json(value))
 
 
-async def _versions(
+async def _fetch_schema_versions(
     registry: Registry, subjects: Sequence[str], *, must_exist: bool
 ) -> dict[int | str, SchemaDefinition]:
     """All schemas of these subjects by their ids, the oldest first. Old records may need a deleted version."""
@@ -108,7 +112,7 @@ async def _versions(
             continue
         for number in sorted(numbers):
             stored = await registry.call("GET", f"{path}/{number}?deleted=true&format=serialized", Stored)
-            sources[stored.id] = await registry.source(stored)
+            sources[stored.id] = await registry.resolve_references(stored)
     return sources
 
 
@@ -118,37 +122,41 @@ class _Registered:
     def __init__(self, registry: Registry, run: Run, part: str, sources: dict[int | str, SchemaDefinition]) -> None:
         self._registry, self._run = registry, run
         self._header = KEY_HEADER if part == "key" else VALUE_HEADER
-        self._versions = {schema_id: parsed(source) for schema_id, source in sources.items()}
-        self._kind = merged(map(kind_of_schema, self._versions.values()))
-        self._cell = converter(self._kind)
+        self._versions = {schema_id: parse_registry_schema(source) for schema_id, source in sources.items()}
+        self._kind = merge_kinds(map(kind_of_schema, self._versions.values()))
+        self._cell = build_cell_converter(self._kind)
         # Other schemas that records name, and the decoder of each schema's message. A text says why there is none.
         self._others: dict[int | str, Schema | str] = {}
         self._decoders: dict[tuple[int | str, tuple[int, ...], str | None], Callable[[bytes], Any] | str] = {}
 
-    def part(self) -> Part:
-        return Part(self._kind, self._read)
+    def to_part(self) -> Part:
+        return Part(self._kind, self._decode_to_cell)
 
-    def _read(self, data: bytes, headers: Headers) -> Any:
-        framed = unframe(data, dict(headers).get(self._header) if headers else None)
+    def _decode_to_cell(self, data: bytes, headers: Headers) -> Any:
+        framed = parse_wire_format(data, dict(headers).get(self._header) if headers else None)
         schema_id = framed.schema_id
         schema = self._versions.get(schema_id) or self._others.get(schema_id)
         if schema is None:
-            keep(self._others, schema_id, schema := self._other(schema_id))
+            put_with_eviction(self._others, schema_id, schema := self._fetch_unlisted_schema(schema_id))
         if isinstance(schema, str):
             raise ValueError(schema)
-        payload, indexes = framed.payload(schema.format, schema.paths)
-        key = schema_id, indexes, schema.record_names(indexes, payload)[0] if len(indexes) > 1 else None
+        payload, indexes = framed.payload_and_indexes(schema.format, schema.index_paths)
+        key = schema_id, indexes, schema.candidate_record_names(indexes, payload)[0] if len(indexes) > 1 else None
         if (decode := self._decoders.get(key)) is None:
-            keep(self._decoders, key, decode := self._decoder(schema_id, schema, indexes, payload))
+            put_with_eviction(
+                self._decoders, key, decode := self._decoder_or_error(schema_id, schema, indexes, payload)
+            )
         if isinstance(decode, str):
             raise ValueError(decode)
         return self._cell(decode(payload))
 
-    def _other(self, schema_id: int | str) -> Schema | str:
+    def _fetch_unlisted_schema(self, schema_id: int | str) -> Schema | str:
         """Only the registry's own word makes a schema unknown. A registry that is away fails the scan, not a record."""
         try:
             if isinstance(schema_id, str) or schema_id > 0:
-                return parsed(self._run(self._registry.source(self._run(self._registry.schema(schema_id)))))
+                return parse_registry_schema(
+                    self._run(self._registry.resolve_references(self._run(self._registry.fetch_schema(schema_id))))
+                )
         except SchemaError as error:
             return f"its schema {schema_id} cannot be used: {error}"
         except RegistryError as error:
@@ -156,10 +164,12 @@ class _Registered:
                 raise
         return f"the registry has no schema {schema_id}"
 
-    def _decoder(
+    def _decoder_or_error(
         self, schema_id: int | str, schema: Schema, indexes: tuple[int, ...], payload: bytes
     ) -> Callable[[bytes], Any] | str:
-        lacking = lost_column(merged([self._kind, kind_of_schema(schema, indexes, payload)]), self._kind)
+        lacking = find_incompatible_column(
+            merge_kinds([self._kind, kind_of_schema(schema, indexes, payload)]), self._kind
+        )
         if lacking is None:
             return partial(schema.decode, indexes=indexes)
         return (

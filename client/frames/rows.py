@@ -13,7 +13,7 @@ from ..positions import TopicPartition
 from ..topics import DecodeError
 from .cells import MisfitError
 from .for_pandas import NestedIntegers, with_nullable_integers
-from .kinds import BOOL, BYTES, INT, TEXT, Kind, collection
+from .kinds import BOOL, BYTES, INT, TEXT, Kind, collection_kind
 from .parts import Part
 
 _SCALARS = {
@@ -34,7 +34,7 @@ _SCALARS = {
     "duration": pa.duration("us"),
     "timestamp": pa.timestamp("ms", "UTC"),
 }
-_HEADERS = collection("list", Kind("struct", {"name": TEXT, "value": BYTES}))
+_HEADERS = collection_kind("list", Kind("struct", {"name": TEXT, "value": BYTES}))
 _OF_BAD_RECORDS = {"_error": TEXT, "_raw_key": BYTES, "_raw_value": BYTES}
 
 
@@ -72,7 +72,7 @@ class Rows:
         self._nested = NestedIntegers(self.schema)
         self._value_type = _arrow_type(value.kind)
 
-    def batch(self, partition: int, records: Sequence[Record]) -> tuple[Any, int]:
+    def build_record_batch(self, partition: int, records: Sequence[Record]) -> tuple[Any, int]:
         """The batch, and the number of records that cannot be decoded. Raises DecodeError, RegistryError."""
         read_key, read_value = self._key.read, self._value.read
         keys, values = [], []
@@ -105,11 +105,16 @@ class Rows:
             [None if record.timestamp == -1 else record.timestamp for record in records],
             keys,
             *(of_values.flatten() if self._has_fields else [of_values]),
-            [record.headers and [(_text(name), value) for name, value in record.headers] for record in records],
+            [
+                record.headers and [(_to_valid_utf8(name), value) for name, value in record.headers]
+                for record in records
+            ],
             [record.value is None for record in records],
         ]
         if self._policy == "keep":
-            columns.append([_text(errors[record.offset]) if record.offset in errors else None for record in records])
+            columns.append(
+                [_to_valid_utf8(errors[record.offset]) if record.offset in errors else None for record in records]
+            )
             columns.append([record.key if record.offset in errors else None for record in records])
             columns.append([record.value if record.offset in errors else None for record in records])
         arrays = [
@@ -117,15 +122,15 @@ class Rows:
             for column, field in zip(columns, self.schema, strict=True)
         ]
         batch = pa.RecordBatch.from_arrays(arrays, schema=self.schema)
-        self._nested.check(batch)
+        self._nested.warn_if_precision_lost(batch)
         return batch, len(errors)
 
 
-def _text(text: str) -> str:
+def _to_valid_utf8(text: str) -> str:
     """Arrow's text is UTF-8, and a header's name may be any bytes."""
     return text if text.isascii() else text.encode(errors="backslashreplace").decode()
 
 
-def reader(schema: Any, batches: Any) -> Any:
+def record_batch_reader(schema: Any, batches: Any) -> Any:
     """Arrow's stream of these batches."""
     return pa.RecordBatchReader.from_batches(schema, batches)

@@ -12,10 +12,10 @@ from logeion.wire.errors import ConfigError
 from ..errors import GapError
 from ..net.cluster import Cluster
 from ..topics import Topic
-from .kinds import Kind, width
-from .parts import Run, parts_of
-from .source import Chunk, Span, bounds_of, chunks
-from .times import milliseconds
+from .kinds import Kind, count_columns
+from .parts import Run, build_key_value_decoders
+from .source import Chunk, Span, fetch_scan_bounds, read_chunks
+from .times import to_epoch_ms
 
 log: logging.Logger = logging.getLogger("logeion.client")
 Policy = Literal["raise", "skip", "keep"]
@@ -31,7 +31,7 @@ class Piece(NamedTuple):
     undecoded: int
 
 
-def need_pyarrow() -> None:
+def require_pyarrow() -> None:
     """Raises ConfigError, which names the extra, if pyarrow is not installed."""
     try:
         import pyarrow  # noqa: F401
@@ -77,10 +77,10 @@ class TopicScan:
         allow_gaps: bool = False,
     ) -> None:
         """Internal: ``Client.scan`` makes it. See ``Client.scan``."""
-        need_pyarrow()
+        require_pyarrow()
         from .rows import Rows
 
-        self._since, self._until = milliseconds("since", since), milliseconds("until", until)
+        self._since, self._until = to_epoch_ms("since", since), to_epoch_ms("until", until)
         if self._since is not None and self._until is not None and self._since > self._until:
             raise ConfigError(f"since ({since}) is later than until ({until})")
         # A scan publishes nothing. So its dead letters are rows, too.
@@ -90,12 +90,14 @@ class TopicScan:
             raise ConfigError(f"on_decode_error={on_decode_error!r}: must be 'raise', 'skip' or 'keep'")
         self._cluster, self._run, self._allow_gaps = cluster, run, allow_gaps
         self.topic: str = topic.name if isinstance(topic, Topic) else topic
-        bounds = run(bounds_of(cluster, self.topic, self._since, wait=wait))
+        bounds = run(fetch_scan_bounds(cluster, self.topic, self._since, wait=wait))
         self.topic_id: str = bounds.topic_id
         self.spans: list[Span] = bounds.spans
         """The range of offsets that the scan reads in each partition."""
         # After the offsets are fixed: a record's schema is registered before the record is written.
-        parts = parts_of(cluster, run, topic, [subjects] if isinstance(subjects, str) else subjects, text)
+        parts = build_key_value_decoders(
+            cluster, run, topic, [subjects] if isinstance(subjects, str) else subjects, text
+        )
         # A Topic's "skip" is meant for records that no consumer reads, not for values that are too large for a column.
         self._rows = Rows(self.topic, *parts, self.policy, misfits_raise=on_decode_error is None and own == "skip")
         self.gaps: int = 0
@@ -112,9 +114,9 @@ class TopicScan:
         return self.schema.__arrow_c_schema__()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        from .rows import reader
+        from .rows import record_batch_reader
 
-        return reader(self.schema, self.batches()).__arrow_c_stream__(requested_schema)
+        return record_batch_reader(self.schema, self.batches()).__arrow_c_stream__(requested_schema)
 
     def batches(self) -> Iterator[Any]:
         """The rows as ``pyarrow.RecordBatch`` objects, one partition after the other and in the order of offsets.
@@ -133,24 +135,24 @@ class TopicScan:
     def pieces(self, span: Span, most: int = BATCH_ROWS) -> Iterator[Piece]:
         """Internal: like ``batches``, for any span below the scan's ends. A piece has at most ``most`` rows, or
         none."""
-        most = max(1, min(most, BATCH_ROWS, BATCH_CELLS // width(self.columns)))
-        source = chunks(self._cluster, self.topic, self.topic_id, span, most, self._gap)
-        while (chunk := self._run(_next(source))) is not None:
+        most = max(1, min(most, BATCH_ROWS, BATCH_CELLS // count_columns(self.columns)))
+        source = read_chunks(self._cluster, self.topic, self.topic_id, span, most, self._on_offset_gap)
+        while (chunk := self._run(_next_chunk(source))) is not None:
             records = chunk.records
             if self._since is not None:
                 records = [record for record in records if record.timestamp >= self._since]
             if self._until is not None:
                 records = [record for record in records if record.timestamp < self._until]
             # In the reader's thread: decoding on the client's loop would hold up the heartbeats of its consumers.
-            batch, undecoded = self._rows.batch(span.partition, records)
+            batch, undecoded = self._rows.build_record_batch(span.partition, records)
             yield Piece(batch, chunk.end, undecoded)
 
-    def _gap(self, gap: GapError) -> None:
+    def _on_offset_gap(self, gap: GapError) -> None:
         if not self._allow_gaps:
             raise gap from None
         self.gaps += 1
         log.warning("%s", gap.message)
 
 
-async def _next(source: AsyncIterator[Chunk]) -> Chunk | None:
+async def _next_chunk(source: AsyncIterator[Chunk]) -> Chunk | None:
     return await anext(source, None)

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from logeion.wire.batch import verify_crc
 from logeion.wire.errors import OffsetOutOfRangeError
-from logeion.wire.records import Record, batch_records
+from logeion.wire.records import Record, decode_batch_records
 
 from .. import clock
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
@@ -54,7 +54,7 @@ class Chunk(NamedTuple):
         return f"<{len(self.records)} records before offset {self.end}>"
 
 
-async def bounds_of(cluster: Cluster, topic: str, since_ms: int | None, *, wait: bool) -> Bounds:
+async def fetch_scan_bounds(cluster: Cluster, topic: str, since_ms: int | None, *, wait: bool) -> Bounds:
     """Fixes the offsets. Raises KafkaError, and DeadlineError for a transaction that stays open.
 
     A reader of committed records stops at the oldest open transaction, although committed records may follow it. So the
@@ -82,7 +82,7 @@ async def bounds_of(cluster: Cluster, topic: str, since_ms: int | None, *, wait:
     return Bounds(info.topic_id, spans)
 
 
-async def chunks(
+async def read_chunks(
     cluster: Cluster, topic: str, topic_id: str, span: Span, most: int, on_gap: Callable[[GapError], None]
 ) -> AsyncIterator[Chunk]:
     """The span's records, at most ``most`` at a time. The last chunk ends with the span, and may be empty.
@@ -97,7 +97,7 @@ async def chunks(
             async for header, batch, shown in scan.batches(at, span.end):
                 if shown:
                     verify_crc(batch, header)
-                for record in batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX) if shown else ():
+                for record in decode_batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX) if shown else ():
                     if not at <= record.offset < span.end:
                         continue
                     if len(records) >= most or size >= CHUNK_BYTES:

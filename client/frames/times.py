@@ -14,7 +14,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LIKELY_FROM_MS, _LIKELY_UNTIL_MS = 315_532_800_000, 7_258_118_400_000
 
 
-def doubt_about(number: int) -> str:
+def format_time_unit_warning(number: int) -> str:
     """A warning if this number is hardly meant as milliseconds since 1970; else empty."""
     if number <= 0 or _LIKELY_FROM_MS <= number < _LIKELY_UNTIL_MS:
         return ""
@@ -24,7 +24,7 @@ def doubt_about(number: int) -> str:
     return f"{number} counts as milliseconds since 1970, and that is {when}"
 
 
-def milliseconds(name: str, moment: object) -> int | None:
+def to_epoch_ms(name: str, moment: object) -> int | None:
     """The first millisecond since 1970 that is not before this moment. Raises ConfigError."""
     # pandas' NaT is a datetime that differs from itself.
     if isinstance(moment, datetime) and moment == moment:
@@ -42,8 +42,8 @@ def milliseconds(name: str, moment: object) -> int | None:
     raise ConfigError(f"{name}={moment!r}: must be a datetime, or an int of milliseconds since 1970")
 
 
-def warn_of_units(**moments: object) -> None:
+def warn_if_not_milliseconds(**moments: object) -> None:
     """Logs a warning for each number that is hardly meant as milliseconds."""
     for name, moment in moments.items():
-        if type(moment) is int and (doubt := doubt_about(moment)):
+        if type(moment) is int and (doubt := format_time_unit_warning(moment)):
             log.warning("%s=%s; a datetime needs no unit", name, doubt)

@@ -35,41 +35,41 @@ def parse_bootstrap(text: str, protocol: str = "PLAINTEXT") -> list[Address]:
     >>> [str(address) for address in parse_bootstrap("a, [::1]:9093")]
     ['a:9092', '[::1]:9093']
     """
-    found = [_parse(part, protocol) for part in text.replace(",", " ").split()]
+    found = [_parse_address(part, protocol) for part in text.replace(",", " ").split()]
     if not found:
         raise ConfigError("the list of bootstrap addresses is empty: write host:port")
     return found
 
 
-def _parse(text: str, protocol: str) -> Address:
+def _parse_address(text: str, protocol: str) -> Address:
     scheme, mark, rest = text.partition("://")
     if mark:
         if scheme.upper() in PROTOCOLS and scheme.upper() != protocol:
-            raise _refused(text, f"security_protocol is {protocol}; set it to {scheme.upper()}")
+            raise _bad_address_error(text, f"security_protocol is {protocol}; set it to {scheme.upper()}")
         if scheme.upper() not in SCHEMES:
-            raise _refused(text, f"write host:port without {scheme}://")
+            raise _bad_address_error(text, f"write host:port without {scheme}://")
         text = rest.removesuffix("/")
     if text.startswith("["):
         host, bracket, port = text[1:].partition("]")
         if not bracket or (port and not port.startswith(":")):
-            raise _refused(text, "write [IPv6 address]:port")
+            raise _bad_address_error(text, "write [IPv6 address]:port")
         port = port[1:]
     elif text.count(":") > 1:
-        host, port = _without_brackets(text), ""
+        host, port = _check_bare_ipv6(text), ""
     else:
         host, _, port = text.partition(":")
     if not host:
-        raise _refused(text, "the host is missing: write host:port")
+        raise _bad_address_error(text, "the host is missing: write host:port")
     if not _is_ipv6(host):
-        _check_name(text, host)
+        _check_host_name(text, host)
     if not port:
         return Address(host, DEFAULT_PORT)
     if not (port.isascii() and port.isdecimal()) or len(port) > 5 or not 0 < int(port) < 65536:
-        raise _refused(text, "the port must be a number from 1 to 65535")
+        raise _bad_address_error(text, "the port must be a number from 1 to 65535")
     return Address(host, int(port))
 
 
-def _refused(text: str, why: str) -> ConfigError:
+def _bad_address_error(text: str, why: str) -> ConfigError:
     if set(text) & set(";\"'"):
         why += "; separate addresses by commas, without quotes"
     return ConfigError(f"bootstrap address {text[:300]!r}: {why}")
@@ -83,25 +83,27 @@ def _is_ipv6(host: str) -> bool:
     return True
 
 
-def _without_brackets(text: str) -> str:
+def _check_bare_ipv6(text: str) -> str:
     """An IPv6 address without brackets. Raises ConfigError if its last part may be meant as a port."""
     host, _, last = text.rpartition(":")
     if _is_ipv6(host) and last.isdecimal() and len(last) > 3:
-        raise _refused(text, f"write [{host}]:{last}" + (f" or [{text}]:{DEFAULT_PORT}" if _is_ipv6(text) else ""))
+        raise _bad_address_error(
+            text, f"write [{host}]:{last}" + (f" or [{text}]:{DEFAULT_PORT}" if _is_ipv6(text) else "")
+        )
     if not _is_ipv6(text):
-        raise _refused(text, "write host:port, or [IPv6 address]:port")
+        raise _bad_address_error(text, "write host:port, or [IPv6 address]:port")
     return text
 
 
-def _check_name(text: str, host: str) -> None:
+def _check_host_name(text: str, host: str) -> None:
     labels = host.removesuffix(".").split(".")
     if host.isdecimal() and int(host) < 65536:
         # The system would read the number as an IPv4 address: 9092 is 0.0.35.132.
-        raise _refused(text, f"{host} is a port without a host: write localhost:{host}")
+        raise _bad_address_error(text, f"{host} is a port without a host: write localhost:{host}")
     if len(host) > 253 or not all(LABEL.fullmatch(label) for label in labels):
-        raise _refused(text, "this is not a valid host name: write host:port")
+        raise _bad_address_error(text, "this is not a valid host name: write host:port")
     if labels[-1].isdecimal() and not _is_ipv4(host):
-        raise _refused(text, f"{host} is neither a name nor an IPv4 address")
+        raise _bad_address_error(text, f"{host} is neither a name nor an IPv4 address")
 
 
 def _is_ipv4(host: str) -> bool:

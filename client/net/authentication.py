@@ -16,8 +16,8 @@ from logeion.wire.apis import (
 )
 from logeion.wire.errors import SaslAuthenticationFailedError, for_code
 from logeion.wire.fields import Struct
-from logeion.wire.sasl import PLAIN, Conversation, bearer_client, plain_client
-from logeion.wire.scram import scram_client
+from logeion.wire.sasl import PLAIN, Conversation, bearer_client_exchange, plain_client_exchange
+from logeion.wire.scram import scram_client_exchange
 
 from .. import clock
 from ..errors import ClientError
@@ -38,7 +38,7 @@ async def authenticate(ask: Callable[[int, Struct], Awaitable[Struct]], login: L
     Raises SaslAuthenticationFailedError, UnsupportedSaslMechanismError, IllegalSaslStateError, and what ``ask`` raises.
     Raises NoTokenError only after an accepted login.
     """
-    conversation = await _conversation(login)
+    conversation = await _start_sasl_exchange(login)
     offered = cast(SaslHandshakeResponse, await ask(SASL_HANDSHAKE, SaslHandshakeRequest(mechanism=login.mechanism)))
     if offered.error_code:
         mechanisms = ", ".join(offered.mechanisms) or "no SASL"
@@ -57,21 +57,23 @@ async def authenticate(ask: Callable[[int, Struct], Awaitable[Struct]], login: L
             return max(answer.session_lifetime_ms, 0) / 1000
 
 
-async def _conversation(login: Login) -> Conversation:
+async def _start_sasl_exchange(login: Login) -> Conversation:
     if login.tokens is not None:
-        return await _by_token(login.tokens, NoTokenError if login.accepted else SaslAuthenticationFailedError)
+        return await _start_oauth_exchange(
+            login.tokens, NoTokenError if login.accepted else SaslAuthenticationFailedError
+        )
     if login.mechanism == PLAIN:
-        return plain_client(login.user, login.password)
-    return scram_client(login.mechanism, login.user, login.password, secrets.token_urlsafe())
+        return plain_client_exchange(login.user, login.password)
+    return scram_client_exchange(login.mechanism, login.user, login.password, secrets.token_urlsafe())
 
 
-async def _by_token(tokens: TokenProvider, failure: Callable[[str], Exception]) -> Conversation:
+async def _start_oauth_exchange(tokens: TokenProvider, failure: Callable[[str], Exception]) -> Conversation:
     try:
         async with clock.timeout(TOKEN_S):
             token = await asyncio.to_thread(tokens.token)
             if inspect.isawaitable(token):
                 token = await token
-        return bearer_client(token, getattr(tokens, "extensions", dict)())
+        return bearer_client_exchange(token, getattr(tokens, "extensions", dict)())
     except Exception as cause:
         why = f"{type(cause).__name__}: {cause}"
         raise failure(f"sasl_oauth_token_provider gave no token: {why}") from cause

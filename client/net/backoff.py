@@ -43,12 +43,12 @@ class Backoff:
         known = self._failures.get(address)
         return 0.0 if known is None else max(known.next_at - now, 0.0)
 
-    def trouble(self, address: Address) -> ConnectError | None:
+    def last_error(self, address: Address) -> ConnectError | None:
         """The error of the last attempt; None if it succeeded, or there was none."""
         known = self._failures.get(address)
         return None if known is None else known.error
 
-    def failed(self, address: Address, now: float, error: ConnectError) -> None:
+    def on_connect_failed(self, address: Address, now: float, error: ConnectError) -> None:
         """Notes that this address could not be reached. Parallel attempts count as one."""
         self._failures = {other: known for other, known in self._failures.items() if now - known.at < FORGOTTEN_S}
         last = self._failures.get(address)
@@ -59,8 +59,8 @@ class Backoff:
         since, warned = (now, set[str]()) if last is None else (last.since, last.warned_causes)
         self._failures[address] = _Failure(row, now, now + wait_s * (1 - JITTER * self._chance()), error, since, warned)
 
-    def take_warning(self, address: Address) -> ConnectError | None:
-        """The error to warn of after ``failed``: once for each cause of a lasting outage.
+    def pop_outage_warning(self, address: Address) -> ConnectError | None:
+        """The error to warn of after ``on_connect_failed``: once for each cause of a lasting outage.
 
         None for a client that has never reached a broker, because its first call raises the error.
         """
@@ -72,7 +72,7 @@ class Backoff:
         known.warned_causes.add(known.error.cause)
         return known.error
 
-    def reached(self, address: Address) -> None:
+    def on_connected(self, address: Address) -> None:
         """Notes that a broker answers at this address."""
         self._has_reached = True
         self._failures.pop(address, None)
@@ -93,7 +93,7 @@ class Troubles:
         self._known: dict[Hashable, tuple[float, float]] = {}  # (its start, when it was last asked about)
         self._tidied = 0.0
 
-    def wait_s(self, what: Hashable, now: float) -> float:
+    def retry_delay_s(self, what: Hashable, now: float) -> float:
         """How many seconds to wait before asking about this trouble again."""
         if now - self._tidied >= OVER_S:
             self._tidied = now

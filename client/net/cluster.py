@@ -14,16 +14,16 @@ from logeion.wire.fields import Struct
 
 from .. import clock, figures
 from ..errors import ClosedError, ConnectError, ConnectionLostError, DeadlineError
-from ..forks import closed_here, not_picklable, of_the_parent, watch
-from ..permissions import name_permission
-from ..profiles import with_profile
+from ..forks import not_picklable_error, register_for_fork, used_after_fork_error, warn_close_after_fork
+from ..permissions import add_missing_permission
+from ..profiles import merge_with_profile
 from ..security import PLAINTEXT, Security
 from ..settings import ClientSettings, cluster_settings
 from .addresses import Address, parse_bootstrap
 from .backoff import Backoff
 from .connection import Connection
 from .metadata import Metadata, TopicInfo
-from .retries import advise, backoff_s
+from .retries import backoff_s, retry_advice
 
 log: logging.Logger = logging.getLogger("logeion.client")
 
@@ -83,8 +83,8 @@ class Cluster:
         self._purposes = 0
         self._watch: clock.Timer | None = None
         self._watched = 0
-        watch(self)
-        figures.report()
+        register_for_fork(self)
+        figures.start_reporting()
 
     def forked(self) -> None:
         """Internal: makes every call in a forked child raise ClosedError: the tasks that it would wait for run in the
@@ -100,14 +100,14 @@ class Cluster:
         In both cases the tasks that a call waits for no longer run.
         """
         if self.elsewhere:
-            raise of_the_parent()
+            raise used_after_fork_error()
         if self._loop is None:
             self._loop = asyncio.get_running_loop()
         elif self._loop.is_closed():
             raise ClosedError("the event loop in which this client was used has ended", ONE_LOOP)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        raise not_picklable()
+        raise not_picklable_error()
 
     async def start(self) -> None:
         """Connects to one broker and learns the others from it. Raises ConnectError at once if no address answers."""
@@ -122,7 +122,7 @@ class Cluster:
     async def close(self) -> None:
         """Closes every connection."""
         if self.elsewhere:
-            closed_here()
+            warn_close_after_fork()
             return
         self._closed = True
         if self._loop is not None and self._loop.is_closed():
@@ -152,7 +152,7 @@ class Cluster:
             self._connections.pop(key).close()
 
     async def retrying(self, attempt: Callable[[], Awaitable[T]], *, what: str, deadline_s: float | None = None) -> T:
-        """Internal: runs ``attempt`` until it succeeds, fails for good (see ``retries.advise``), or the deadline
+        """Internal: runs ``attempt`` until it succeeds, fails for good (see ``retries.retry_advice``), or the deadline
         passes.
 
         Raises the last attempt's error, or DeadlineError if the first attempt was still running.
@@ -172,7 +172,7 @@ class Cluster:
                 raise DeadlineError(f"{what}: no result within {limit:g} s", "allow more time") from None
             except LogeionError as error:
                 last = error
-                advice = advise(error)
+                advice = retry_advice(error)
                 wait = backoff_s(tries)
                 if not advice.retry or clock.now() + wait >= until:
                     raise
@@ -211,14 +211,14 @@ class Cluster:
         key = None if topics is None else frozenset(topics)
         task = self._refreshing.get(key)
         if task is None or auto_create:
-            task = asyncio.create_task(self._refresh(key, auto_create))
+            task = asyncio.create_task(self._refresh_metadata(key, auto_create))
             self._refreshing[key] = task
-            task.add_done_callback(lambda done: self._forget_refresh(key, done))
-        await _shared(task)
+            task.add_done_callback(lambda done: self._on_refresh_done(key, done))
+        await _await_shared_task(task)
         if auto_create and key:
-            await self._name_writers_permissions(key)
+            await self._add_writer_permission_hints(key)
 
-    async def _name_writers_permissions(self, names: frozenset[str]) -> None:
+    async def _add_writer_permission_hints(self, names: frozenset[str]) -> None:
         """Only writers create topics. A refused creation has the code of a hidden topic, so this asks without one."""
         refused = [name for name in names if isinstance(self.metadata.failed.get(name), TopicAuthorizationFailedError)]
         if not refused:
@@ -231,15 +231,15 @@ class Cluster:
         for name in refused:
             # Another refresh may have brought a newer result meanwhile.
             if error := self.metadata.failed.get(name):
-                self.metadata.failed[name] = name_permission(error, "CREATE" if name in missing else "WRITE")
+                self.metadata.failed[name] = add_missing_permission(error, "CREATE" if name in missing else "WRITE")
 
-    def _forget_refresh(self, key: frozenset[str] | None, done: asyncio.Task[None]) -> None:
+    def _on_refresh_done(self, key: frozenset[str] | None, done: asyncio.Task[None]) -> None:
         if self._refreshing.get(key) is done:
             del self._refreshing[key]
         if not done.cancelled():
             done.exception()
 
-    async def _refresh(self, names: frozenset[str] | None, auto_create: bool) -> None:
+    async def _refresh_metadata(self, names: frozenset[str] | None, auto_create: bool) -> None:
         wanted = None if names is None else [MetadataRequestTopic(name=name) for name in sorted(names)]
         request = MetadataRequest(topics=wanted, allow_auto_topic_creation=auto_create)
         asked: dict[asyncio.Future[Struct], Connection] = {}
@@ -255,13 +255,13 @@ class Cluster:
                 if not asked:
                     raise
                 patience_s = None
-            done, _ = await clock.first_done(asked, patience_s)
+            done, _ = await clock.wait_first_done(asked, patience_s)
             for answer in done:
                 del asked[answer]
                 if retries and isinstance(answer.exception(), ConnectionLostError):
                     retries -= 1
                 elif answer.exception() is None or not asked:
-                    self.metadata.apply(cast(MetadataResponse, answer.result()), everything=names is None)
+                    self.metadata.apply_response(cast(MetadataResponse, answer.result()), everything=names is None)
                     return
 
     async def topic(self, name: str, *, auto_create: bool = False, fresh: bool = False) -> TopicInfo:
@@ -276,7 +276,7 @@ class Cluster:
         address = self.metadata.brokers.get(node)
         if address is None:
             raise ConnectError(f"broker {node}", "metadata", "no live broker has this id", "check that the broker runs")
-        return await self._connection((node, address, purpose), address, "metadata")
+        return await self._get_or_open_connection((node, address, purpose), address, "metadata")
 
     def open_connection(self, node: int) -> Connection | None:
         """Internal: the connection to this broker if it is already open, else None."""
@@ -296,8 +296,8 @@ class Cluster:
             for key, connection in self._connections.items()
             if not connection.closed and not (len(key) == 3 and key[2]) and connection not in but
         ]
-        shared.sort(key=lambda entry: entry[1].silent_s)
-        if shared and shared[0][1].silent_s < PATIENCE_S:
+        shared.sort(key=lambda entry: entry[1].oldest_request_age_s)
+        if shared and shared[0][1].oldest_request_age_s < PATIENCE_S:
             return shared[0][1]
         had = {key for key, connection in self._connections.items() if not connection.closed}
         wanted: list[tuple[Key, Address, str]] = [
@@ -309,13 +309,13 @@ class Cluster:
         wanted = [broker for broker in wanted if broker[0] not in had]
         wanted.sort(key=lambda broker: self._backoff.wait_s(broker[1], now))
         try:
-            return await self._first_of(wanted)
+            return await self._connect_to_first_reachable(wanted)
         except ConnectError:
             if shared:
                 return shared[0][1]
             raise
 
-    async def _first_of(self, wanted: list[tuple[Key, Address, str]]) -> Connection:
+    async def _connect_to_first_reachable(self, wanted: list[tuple[Key, Address, str]]) -> Connection:
         """The first connection that can be made. Tries the next address after a failure, or after PATIENCE_S."""
         left = list(reversed(wanted))
         trying: set[asyncio.Task[Connection]] = set()
@@ -323,8 +323,8 @@ class Cluster:
         try:
             while left or trying:
                 if left:
-                    trying.add(asyncio.create_task(self._connection(*left.pop())))
-                done, trying = await clock.first_done(trying, PATIENCE_S if left else None)
+                    trying.add(asyncio.create_task(self._get_or_open_connection(*left.pop())))
+                done, trying = await clock.wait_first_done(trying, PATIENCE_S if left else None)
                 reached = None
                 # All errors are read before one is raised, because asyncio logs those that nobody has read.
                 for task, error in [(task, task.exception()) for task in done]:
@@ -339,11 +339,11 @@ class Cluster:
         finally:
             for task in trying:
                 task.cancel()
-        raise all_failed(list(failures.values()))
+        raise combine_connect_errors(list(failures.values()))
 
-    async def _connection(self, key: Key, address: Address, learned_from: str) -> Connection:
+    async def _get_or_open_connection(self, key: Key, address: Address, learned_from: str) -> Connection:
         if self.elsewhere:
-            raise of_the_parent()
+            raise used_after_fork_error()
         if self._closed:
             raise ClosedError("the client was closed")
         connection = self._connections.get(key)
@@ -353,37 +353,37 @@ class Cluster:
             del self._connections[key]
         task = self._opening.get(key)
         if task is None:
-            task = asyncio.create_task(self._open(address, learned_from))
+            task = asyncio.create_task(self._connect_after_backoff(address, learned_from))
             self._opening[key] = task
-            task.add_done_callback(lambda done: self._opened(key, done))
-        return await _shared(task)
+            task.add_done_callback(lambda done: self._on_connect_done(key, done))
+        return await _await_shared_task(task)
 
-    async def _open(self, address: Address, learned_from: str) -> Connection:
+    async def _connect_after_backoff(self, address: Address, learned_from: str) -> Connection:
         """Connects to an address, with one attempt. Raises ConnectError.
 
         If the last attempt failed, only one caller tries again, when ``Backoff`` allows it; the other callers share its
         error. If that time is more than TOLD_S away, the call fails after TOLD_S, so that the caller can ask whether
         another broker has taken over.
         """
-        while (trouble := self._backoff.trouble(address)) is not None:
+        while (trouble := self._backoff.last_error(address)) is not None:
             first = self._trying.get(address)
             if first is not None:
                 await asyncio.wait([first])
                 if not first.cancelled() and isinstance(error := first.exception(), ConnectError):
-                    raise _as_known(error, learned_from)
+                    raise _with_address_origin(error, learned_from)
                 continue
             self._trying[address] = cast("asyncio.Task[Connection]", asyncio.current_task())
             try:
                 wait_s = self._backoff.wait_s(address, clock.now())
                 await clock.sleep(min(wait_s, TOLD_S))
                 if wait_s > TOLD_S:
-                    raise _as_known(trouble, learned_from)
-                return await self._try(address, learned_from)
+                    raise _with_address_origin(trouble, learned_from)
+                return await self._connect_once(address, learned_from)
             finally:
                 self._trying.pop(address, None)
-        return await self._try(address, learned_from)
+        return await self._connect_once(address, learned_from)
 
-    async def _try(self, address: Address, learned_from: str) -> Connection:
+    async def _connect_once(self, address: Address, learned_from: str) -> Connection:
         try:
             connection = await Connection.open(
                 address,
@@ -393,14 +393,14 @@ class Cluster:
                 security=self.security,
             )
         except ConnectError as error:
-            self._backoff.failed(address, clock.now(), _as_known(error, learned_from))
-            if lasting := self._backoff.take_warning(address):
+            self._backoff.on_connect_failed(address, clock.now(), _with_address_origin(error, learned_from))
+            if lasting := self._backoff.pop_outage_warning(address):
                 log.warning("%s", lasting)
             raise
-        self._backoff.reached(address)
+        self._backoff.on_connected(address)
         return connection
 
-    def _opened(self, key: Key, done: asyncio.Task[Connection]) -> None:
+    def _on_connect_done(self, key: Key, done: asyncio.Task[Connection]) -> None:
         self._opening.pop(key, None)
         if done.cancelled() or done.exception() is not None:
             return
@@ -409,40 +409,44 @@ class Cluster:
         else:
             self._connections[key] = done.result()
             if self._watch is None:
-                self._watch_on(PATIENCE_S)
+                self._schedule_silence_check(PATIENCE_S)
 
     # A broker that hangs keeps its connections open. Once the other brokers no longer list it, its connections are
     # closed here. Its requests are then retried elsewhere, long before their own deadlines.
 
-    def _watch_on(self, after_s: float) -> None:
-        self._watch = clock.call_later(after_s, self._look)
+    def _schedule_silence_check(self, after_s: float) -> None:
+        self._watch = clock.call_later(after_s, self._check_silent_connections)
 
-    def _look(self) -> None:
+    def _check_silent_connections(self) -> None:
         self._connections = {key: connection for key, connection in self._connections.items() if not connection.closed}
         self._watch = None
         if not self._connections:
             return
-        if all(connection.silent_s < PATIENCE_S for connection in self._connections.values()):
+        if all(connection.oldest_request_age_s < PATIENCE_S for connection in self._connections.values()):
             self._watched = 0
-            self._watch_on(PATIENCE_S)
+            self._schedule_silence_check(PATIENCE_S)
             return
         self._watched += 1
-        self._watch_on(PATIENCE_S if self._watched < ASKED_OFTEN else SELDOM_S)
+        self._schedule_silence_check(PATIENCE_S if self._watched < ASKED_OFTEN else SELDOM_S)
         key: frozenset[str] = frozenset()
         if key not in self._refreshing:
-            task = self._refreshing[key] = asyncio.create_task(self._refresh(key, False))
-            task.add_done_callback(self._looked)
+            task = self._refreshing[key] = asyncio.create_task(self._refresh_metadata(key, False))
+            task.add_done_callback(self._close_unlisted_brokers)
 
-    def _looked(self, done: asyncio.Task[None]) -> None:
-        self._forget_refresh(frozenset(), done)
+    def _close_unlisted_brokers(self, done: asyncio.Task[None]) -> None:
+        self._on_refresh_done(frozenset(), done)
         if done.cancelled() or done.exception() is not None or self._closed:
             return
         for key, connection in list(self._connections.items()):
-            if len(key) == 3 and connection.silent_s >= PATIENCE_S and self.metadata.brokers.get(key[0]) != key[1]:
+            if (
+                len(key) == 3
+                and connection.oldest_request_age_s >= PATIENCE_S
+                and self.metadata.brokers.get(key[0]) != key[1]
+            ):
                 connection.close(f"{connection.address} does not answer, and the other brokers do not list it any more")
 
 
-async def _shared(task: asyncio.Task[T]) -> T:
+async def _await_shared_task(task: asyncio.Task[T]) -> T:
     """Like ``asyncio.shield``, which since Python 3.14 logs the task's error if one of its callers was cancelled."""
     await asyncio.wait([task])
     if task.cancelled():  # by ``close``, which must not cancel the callers too
@@ -450,11 +454,11 @@ async def _shared(task: asyncio.Task[T]) -> T:
     return task.result()
 
 
-def _as_known(error: ConnectError, learned_from: str) -> ConnectError:
+def _with_address_origin(error: ConnectError, learned_from: str) -> ConnectError:
     return ConnectError(error.address, learned_from, error.cause, error.hint)
 
 
-def all_failed(failures: list[ConnectError]) -> ConnectError:
+def combine_connect_errors(failures: list[ConnectError]) -> ConnectError:
     """One error for all addresses that were tried. It names each address, its source and the system's error."""
     if not failures:
         return ConnectError("any broker", "metadata", "no broker answers", "check that the brokers run")
@@ -466,12 +470,12 @@ def all_failed(failures: list[ConnectError]) -> ConnectError:
     return ConnectError(", ".join(failure.address for failure in failures), origins, "; ".join(causes), hints)
 
 
-def lone_cluster(settings: dict[str, Any]) -> Cluster:
+def build_standalone_cluster(settings: dict[str, Any]) -> Cluster:
     """A cluster, not connected yet, for a producer, consumer or admin client with its own connection.
 
-    Removes the cluster's own settings from ``settings``, which are already ``checked``. Raises ConfigError.
+    Removes the cluster's own settings from ``settings``, which are already ``validate_settings``. Raises ConfigError.
     """
-    bootstrap, options = cluster_settings(with_profile(settings))
+    bootstrap, options = cluster_settings(merge_with_profile(settings))
     cluster = Cluster(bootstrap, **options)
     for name in ClientSettings.__annotations__:
         if name != "request_timeout_ms":

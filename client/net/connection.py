@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, cast
 
-from logeion.addresses import canonical, is_loopback
+from logeion.addresses import canonical_host, is_loopback
 from logeion.wire.apis import APIS, DESCRIBE_TIERS, OWN_KEYS_FROM, ApiVersionsRequest, ApiVersionsResponse
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.copies import MIRROR_VERSION
@@ -28,7 +28,7 @@ from logeion.wire.fields import Struct
 
 from .. import clock
 from ..errors import ClientError, ConnectError, ConnectionLostError, DeadlineError, said
-from ..forks import cut_off, watch
+from ..forks import detach_inherited_socket, register_for_fork
 from ..security import PLAINTEXT, Login, Security
 from .addresses import Address
 from .authentication import NoTokenError, authenticate
@@ -134,14 +134,16 @@ class Connection(asyncio.BufferedProtocol):
             hint = "check the address and any firewall between here and there"
             raise ConnectError(str(address), learned_from, f"no connection within {timeout_s:g} s", hint) from None
         except OSError as cause:
-            raise ConnectError(str(address), learned_from, _said(cause), _hint(cause, address, learned_from)) from cause
+            raise ConnectError(
+                str(address), learned_from, _format_os_error(cause), _connect_failure_hint(cause, address, learned_from)
+            ) from cause
         except UnicodeError as cause:  # Python's own check of a name, before it is looked up
-            hint = _hint(socket.gaierror(), address, learned_from)
+            hint = _connect_failure_hint(socket.gaierror(), address, learned_from)
             raise ConnectError(str(address), learned_from, "this is not a valid host name", hint) from cause
         try:
             if (tls := security.tls) is not None:
                 await connection._start_tls(tls, timeout_s)
-            await connection._negotiate(timeout_s)
+            await connection._negotiate_api_versions(timeout_s)
             connection._login = security.login
             await connection._authenticate(timeout_s)
         except ssl.SSLCertVerificationError as cause:
@@ -165,11 +167,13 @@ class Connection(asyncio.BufferedProtocol):
         return connection
 
     @classmethod
-    async def over(cls, sock: socket.socket, address: Address, *, client_id: str, timeout_s: float) -> Connection:
+    async def from_socket(
+        cls, sock: socket.socket, address: Address, *, client_id: str, timeout_s: float
+    ) -> Connection:
         """A connection over a socket on which a broker knows its client already. Raises what ``request`` raises."""
         _, connection = await asyncio.get_running_loop().create_connection(lambda: cls(address, client_id), sock=sock)
         try:
-            await connection._negotiate(timeout_s)
+            await connection._negotiate_api_versions(timeout_s)
         except BaseException:
             connection.close()
             raise
@@ -195,14 +199,14 @@ class Connection(asyncio.BufferedProtocol):
 
         ``newest`` limits the version of the request.
         """
-        version = self.version_of(api_key)
+        version = self.negotiated_version(api_key)
         return self._send(api_key, version if newest is None else min(version, newest), body, timeout_s)
 
-    def send_unanswered(self, api_key: int, body: Struct) -> None:
+    def send_without_response(self, api_key: int, body: Struct) -> None:
         """Sends a request that gets no answer: a Produce with acks=0."""
-        self._write(api_key, self.version_of(api_key), body)
+        self._write(api_key, self.negotiated_version(api_key), body)
 
-    def version_of(self, api_key: int) -> int:
+    def negotiated_version(self, api_key: int) -> int:
         """The version of this API that the connection uses. Raises UnsupportedVersionError."""
         version = self.versions.get(api_key)
         if version is None:
@@ -217,27 +221,27 @@ class Connection(asyncio.BufferedProtocol):
         return len(self._waiting)
 
     @property
-    def silent_s(self) -> float:
+    def oldest_request_age_s(self) -> float:
         """Seconds since the oldest unanswered request was sent; 0 if there is none."""
         return max(clock.now() - self._waiting[0].since, 0.0) if self._waiting else 0.0
 
     @property
     def writable(self) -> bool:
         """Whether the operating system has taken all bytes so far, and no request is held back."""
-        return not self._paused and not self._holding
+        return not self._paused and not self._is_holding_requests
 
     @property
-    def _holding(self) -> bool:
+    def _is_holding_requests(self) -> bool:
         return self._release_timer is not None or self._renewing is not None
 
-    def when_writable(self, callback: Callable[[], object]) -> None:
+    def call_when_writable(self, callback: Callable[[], object]) -> None:
         """Calls ``callback`` when the connection is ``writable`` or ends. Two registrations give one call."""
         if self.closed or self.writable:
             self._loop.call_soon(callback)
         else:
             self._writers.add(callback)
 
-    async def drained(self) -> None:
+    async def wait_until_drained(self) -> None:
         """Waits until the connection is ``writable`` or ends."""
         while not (self.closed or self.writable):
             now = asyncio.Event()
@@ -249,7 +253,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def close(self, why: str = "") -> None:
         """Ends the connection now. Unanswered requests raise ConnectionLostError."""
-        self._end(ConnectionLostError(why or f"the connection to {self._peer} was closed by this client"))
+        self._close_with_error(ConnectionLostError(why or f"the connection to {self._peer} was closed by this client"))
 
     async def wait_closed(self) -> None:
         """Waits until the socket is closed."""
@@ -260,13 +264,13 @@ class Connection(asyncio.BufferedProtocol):
         """Gives up the socket in a forked child: it belongs to the parent process."""
         self.closed = True
         if self._socket is not None:
-            cut_off(self._socket.get_extra_info("socket"))
+            detach_inherited_socket(self._socket.get_extra_info("socket"))
 
     # Called by asyncio
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = self._socket = cast(asyncio.Transport, transport)
-        watch(self)
+        register_for_fork(self)
         # 0: asyncio then reports any buffered byte, so that ``writable`` means an empty buffer.
         self._transport.set_write_buffer_limits(high=0)
         sock = transport.get_extra_info("socket")
@@ -291,24 +295,26 @@ class Connection(asyncio.BufferedProtocol):
             self._filled += nbytes
             if self._filled == len(self._frame):
                 frame, self._frame = self._frame_view, None
-                self._answered(frame)
+                self._on_response(frame)
             return
         self._used += nbytes
-        self._parse()
+        self._parse_frames()
 
     def pause_writing(self) -> None:
         self._paused = True
 
     def resume_writing(self) -> None:
         self._paused = False
-        self._tell_writers()
+        self._notify_writers()
 
     def eof_received(self) -> None:
-        self._end(ConnectionLostError(f"{self._peer} closed the connection", self._after_loss()))
+        self._close_with_error(ConnectionLostError(f"{self._peer} closed the connection", self._connection_loss_hint()))
 
     def connection_lost(self, exc: Exception | None) -> None:
-        said = f": {_said(exc)}" if isinstance(exc, OSError) else ""
-        self._end(ConnectionLostError(f"the connection to {self._peer} was lost{said}", self._after_loss()))
+        said = f": {_format_os_error(exc)}" if isinstance(exc, OSError) else ""
+        self._close_with_error(
+            ConnectionLostError(f"the connection to {self._peer} was lost{said}", self._connection_loss_hint())
+        )
         if not self._ended.done():
             self._ended.set_result(None)
 
@@ -318,7 +324,7 @@ class Connection(asyncio.BufferedProtocol):
         assert self._socket is not None
         async with clock.timeout(timeout_s):
             secured = await self._loop.start_tls(
-                self._socket, self, context, server_hostname=canonical(self.address.host)
+                self._socket, self, context, server_hostname=canonical_host(self.address.host)
             )
         if secured is None:
             raise ConnectionLostError(f"{self._peer} closed the connection")
@@ -327,22 +333,22 @@ class Connection(asyncio.BufferedProtocol):
         self._transport = secured
 
     async def _authenticate(self, timeout_s: float) -> None:
-        def ask(api_key: int, body: Struct) -> asyncio.Future[Struct]:
-            return self._send(api_key, self.version_of(api_key), body, timeout_s, ahead=True)
+        def send_sasl_request(api_key: int, body: Struct) -> asyncio.Future[Struct]:
+            return self._send(api_key, self.negotiated_version(api_key), body, timeout_s, ahead=True)
 
-        if self._login is not None and (session_s := await authenticate(ask, self._login, self._peer)):
+        if self._login is not None and (session_s := await authenticate(send_sasl_request, self._login, self._peer)):
             self._renew_at = clock.now() + session_s * RENEW_AFTER
 
-    async def _renew(self) -> None:
+    async def _reauthenticate(self) -> None:
         try:
             await self._authenticate(RENEW_S)
         except LogeionError as error:
             # The requests are tried again on a new connection, which raises the error if it lasts.
             self.close(f"the session with {self._peer} could not be renewed: {said(error)}")
         self._renewing = None
-        self._write_held()
+        self._write_held_requests()
 
-    def _after_loss(self) -> str:
+    def _connection_loss_hint(self) -> str:
         """A listener with SASL answers ApiVersions, and closes the connection at any other request."""
         if self._login is None and self._next_id == 2:
             return (
@@ -352,13 +358,13 @@ class Connection(asyncio.BufferedProtocol):
 
     # The rest
 
-    def _parse(self) -> None:
+    def _parse_frames(self) -> None:
         at = 0
         view = self._scratch_view
         while self._used - at >= 4 and not self.closed:
             (size,) = _LENGTH.unpack_from(view, at)
             if not 4 <= size <= FRAME_MAX:
-                self._end(
+                self._close_with_error(
                     ConnectionLostError(
                         f"{self._peer} sent a frame of {size} bytes", "check that this is the address of a Kafka broker"
                     )
@@ -368,7 +374,7 @@ class Connection(asyncio.BufferedProtocol):
             here = self._used - at
             if here >= size:
                 # Copied, because records stay views of their frame, and the scratch buffer is reused.
-                self._answered(memoryview(bytes(view[at : at + size])))
+                self._on_response(memoryview(bytes(view[at : at + size])))
                 at += size
                 continue
             if size > SCRATCH // 4:
@@ -385,9 +391,9 @@ class Connection(asyncio.BufferedProtocol):
             self._used = len(rest)
             view[: self._used] = rest
 
-    def _answered(self, frame: memoryview) -> None:
+    def _on_response(self, frame: memoryview) -> None:
         if not self._waiting:
-            self._end(
+            self._close_with_error(
                 ConnectionLostError(
                     f"{self._peer} sent an answer without a request", "check that this is the address of a Kafka broker"
                 )
@@ -403,7 +409,7 @@ class Connection(asyncio.BufferedProtocol):
         except WireError as cause:
             if not waiting.answer.done():
                 waiting.answer.set_exception(cause)
-            self._end(ConnectionLostError(f"an answer of {self._peer} cannot be read: {cause}"))
+            self._close_with_error(ConnectionLostError(f"an answer of {self._peer} cannot be read: {cause}"))
             return
         if correlation_id != waiting.correlation_id:
             lost = ConnectionLostError(
@@ -411,7 +417,7 @@ class Connection(asyncio.BufferedProtocol):
             )
             if not waiting.answer.done():
                 waiting.answer.set_exception(lost)
-            self._end(lost)
+            self._close_with_error(lost)
             return
         if wait_s := throttle_s(waiting.api_key, version, body):
             self._throttle(wait_s)
@@ -427,30 +433,30 @@ class Connection(asyncio.BufferedProtocol):
             # The throttle got longer: requests that are held back leave later, so their deadlines move as well.
             held_from = self._throttled_until
             self._waiting = deque(
-                self._postponed(entry, until) if entry.since >= held_from else entry for entry in self._waiting
+                self._postpone_timeout(entry, until) if entry.since >= held_from else entry for entry in self._waiting
             )
         self._throttled_until = until
-        self._release_timer = clock.Timer(until, self._release)
+        self._release_timer = clock.Timer(until, self._on_throttle_ended)
 
-    def _postponed(self, entry: _Waiting, until: float) -> _Waiting:
+    def _postpone_timeout(self, entry: _Waiting, until: float) -> _Waiting:
         entry.timer.cancel()
-        timer = clock.Timer(until + entry.timeout_s, self._late, entry.api_key, entry.timeout_s)
+        timer = clock.Timer(until + entry.timeout_s, self._on_request_timeout, entry.api_key, entry.timeout_s)
         return entry._replace(timer=timer, since=until)
 
-    def _release(self) -> None:
+    def _on_throttle_ended(self) -> None:
         self._release_timer = None
-        self._write_held()
+        self._write_held_requests()
 
-    def _write_held(self) -> None:
-        if self._holding:
+    def _write_held_requests(self) -> None:
+        if self._is_holding_requests:
             return
         held, self._held, self._held_requests = self._held, [], 0
         if held and not self.closed and self._transport is not None:
             self._transport.write(b"".join(held))
         if not self._paused:
-            self._tell_writers()
+            self._notify_writers()
 
-    def _tell_writers(self) -> None:
+    def _notify_writers(self) -> None:
         if self.writable or self.closed:
             writers, self._writers = self._writers, set()
             for callback in writers:
@@ -464,7 +470,7 @@ class Connection(asyncio.BufferedProtocol):
         answer: asyncio.Future[Struct] = self._loop.create_future()
         timeout_s = max(timeout_s, 0.001)
         leaves = clock.now() if self._release_timer is None else self._throttled_until
-        timer = clock.Timer(leaves + timeout_s, self._late, api_key, timeout_s)
+        timer = clock.Timer(leaves + timeout_s, self._on_request_timeout, api_key, timeout_s)
         entry = _Waiting(correlation_id, api_key, version, answer, timer, leaves, timeout_s)
         if ahead:
             self._waiting.insert(len(self._waiting) - self._held_requests, entry)
@@ -482,10 +488,10 @@ class Connection(asyncio.BufferedProtocol):
         frame = encode_request(api_key, version, correlation_id, self.client_id, body)
         if self._renew_at is not None and clock.now() >= self._renew_at:
             self._renew_at = None
-            self._renewing = self._loop.create_task(self._renew())
-        if ahead or not self._holding:
+            self._renewing = self._loop.create_task(self._reauthenticate())
+        if ahead or not self._is_holding_requests:
             # On early releases of Python 3.12 and 3.13, ``writelines`` never pauses the writer (CVE-2024-12254).
-            for part in _parts(cast("list[bytes]", frame)):
+            for part in _coalesce_writes(cast("list[bytes]", frame)):
                 transport.write(part)
                 if self._socket is not None and self._socket.is_closing():
                     break  # asyncio would warn of further writes
@@ -493,16 +499,16 @@ class Connection(asyncio.BufferedProtocol):
             self._held += cast("list[bytes]", frame)
         return correlation_id
 
-    def _late(self, api_key: int, timeout_s: float) -> None:
+    def _on_request_timeout(self, api_key: int, timeout_s: float) -> None:
         name = APIS[api_key].name
-        self._end(
+        self._close_with_error(
             DeadlineError(
                 f"{self._peer} did not answer {name} within {timeout_s:g} s",
                 "check the broker's load, or allow more time (--timeout, request_timeout_ms)",
             )
         )
 
-    def _end(self, cause: ClientError) -> None:
+    def _close_with_error(self, cause: ClientError) -> None:
         if self.closed:
             return
         self.closed = True
@@ -512,7 +518,7 @@ class Connection(asyncio.BufferedProtocol):
         if self._release_timer is not None:
             self._release_timer.cancel()
             self._release_timer = None
-        self._tell_writers()
+        self._notify_writers()
         waiting, self._waiting = self._waiting, deque()
         for entry in waiting:
             entry.timer.cancel()
@@ -522,7 +528,7 @@ class Connection(asyncio.BufferedProtocol):
         if self._socket is not None:
             self._socket.abort()
 
-    async def _negotiate(self, timeout_s: float) -> None:
+    async def _negotiate_api_versions(self, timeout_s: float) -> None:
         request = ApiVersionsRequest(client_software_name="logeion", client_software_version="0.1.0")
         answer = await self._send(API_VERSIONS, APIS[API_VERSIONS].max_version, request, timeout_s)
         if cast(ApiVersionsResponse, answer).error_code == UNSUPPORTED_VERSION:
@@ -546,7 +552,7 @@ class Connection(asyncio.BufferedProtocol):
             self.versions.pop(DESCRIBE_TIERS, None)
 
 
-def _parts(frame: list[bytes]) -> Iterator[bytes | memoryview]:
+def _coalesce_writes(frame: list[bytes]) -> Iterator[bytes | memoryview]:
     """The frame in few writes. All that the caller could still change is copied."""
     start = 0
     for index, piece in enumerate(frame):
@@ -557,7 +563,7 @@ def _parts(frame: list[bytes]) -> Iterator[bytes | memoryview]:
     yield b"".join(frame[start:])
 
 
-def _said(cause: OSError) -> str:
+def _format_os_error(cause: OSError) -> str:
     if isinstance(cause, socket.gaierror | ssl.SSLError) or not cause.errno:
         return cause.strerror or str(cause) or type(cause).__name__
     return os.strerror(cause.errno)  # asyncio's own words repeat the address
@@ -567,7 +573,7 @@ START_A_BROKER = "start a broker with `logeion up`, or name a running broker wit
 CHECK_THE_BROKER = "check that the broker runs and can be reached; name several brokers, so that one may be down"
 
 
-def _hint(cause: OSError, address: Address, learned_from: str) -> str:
+def _connect_failure_hint(cause: OSError, address: Address, learned_from: str) -> str:
     if learned_from != "bootstrap":
         return (
             f"the bootstrap broker answered, but tells clients to use {address}, which this client cannot reach; "

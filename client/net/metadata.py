@@ -7,8 +7,8 @@ import msgspec
 from logeion.wire import errors
 from logeion.wire.apis import MetadataResponse
 
-from ..errors import refusal
-from ..permissions import name_permission
+from ..errors import error_from_code
+from ..permissions import add_missing_permission
 from .addresses import Address
 
 
@@ -54,7 +54,7 @@ class Metadata:
         self.controller_id: int = -1
         self.heard: int = 0  # the number of responses applied: a change means that there may be news
 
-    def apply(self, response: MetadataResponse, *, everything: bool) -> None:
+    def apply_response(self, response: MetadataResponse, *, everything: bool) -> None:
         """Applies a response. ``everything`` says that it lists all topics, so that topics not in it are removed."""
         self.heard += 1
         self.brokers = {broker.node_id: Address(broker.host, broker.port) for broker in response.brokers}
@@ -69,8 +69,8 @@ class Metadata:
             name = topic.name or ""
             if topic.error_code:
                 self.topics.pop(name, None)
-                error = refusal(topic.error_code, f"topic {name!r}")
-                self.failed[name] = name_permission(error, "DESCRIBE", topic=name)
+                error = error_from_code(topic.error_code, f"topic {name!r}")
+                self.failed[name] = add_missing_permission(error, "DESCRIBE", topic=name)
                 continue
             self.failed.pop(name, None)
             known = self.topics.get(name)
@@ -102,7 +102,7 @@ class Metadata:
             return info
         raise self.failed.get(name) or errors.UnknownTopicOrPartitionError(f"there is no metadata of topic {name!r}")
 
-    def is_still(self, topic: str, topic_id: str) -> bool:
+    def topic_still_has_id(self, topic: str, topic_id: str) -> bool:
         """Whether the topic still has this id, so was not deleted and created again. True if that is unknown."""
         info = self.topics.get(topic)
         if info is None:
@@ -111,9 +111,9 @@ class Metadata:
 
     def leader(self, topic: str, partition: int) -> int:
         """The node id of the partition's leader. Raises UnknownTopicOrPartitionError or LeaderNotAvailableError."""
-        return self.leading(topic, partition)[0]
+        return self.leader_epoch_and_topic_id(topic, partition)[0]
 
-    def leading(self, topic: str, partition: int) -> tuple[int, int, str]:
+    def leader_epoch_and_topic_id(self, topic: str, partition: int) -> tuple[int, int, str]:
         """(the leader's node id, its leader epoch, the topic's id). Raises what ``leader`` raises."""
         info = self.topic(topic)
         entry = info.partitions[partition] if 0 <= partition < len(info.partitions) else None

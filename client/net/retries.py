@@ -18,7 +18,7 @@ class Advice(NamedTuple):
     reason: str
 
 
-def advise(error: BaseException) -> Advice:
+def retry_advice(error: BaseException) -> Advice:
     """What to do after this error. The caller adds its own deadline; nothing is retried beyond it."""
     if isinstance(error, OutOfOrderSequenceNumberError):
         # Not retriable in general. The accumulator decides otherwise if an earlier batch is being sent again.

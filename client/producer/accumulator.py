@@ -37,10 +37,10 @@ from logeion.wire.errors import (
 )
 
 from ..errors import BufferFullError, ClientError, DeadlineError, said
-from ..net.retries import advise
+from ..net.retries import retry_advice
 from .batches import SEQUENCE_LIMIT, Sizes
 from .batches import OutgoingBatch as OutgoingBatch
-from .record_bytes import BATCH_OVERHEAD, Encoded, size_bound
+from .record_bytes import BATCH_OVERHEAD, Encoded, record_size_upper_bound
 
 EPOCH_MAX = (1 << 15) - 1
 Slot = tuple[str, int]
@@ -73,14 +73,14 @@ class _Queue:
     def empty(self) -> bool:
         return self.open is None and not self.waiting and not self.again and not self.flying
 
-    def unsettled(self) -> list[OutgoingBatch]:
+    def pending_batches(self) -> list[OutgoingBatch]:
         """The partition's batches that are neither acknowledged nor failed."""
         flying = [batch for batch in self.flying if not batch.done]
         return [*flying, *self.again, *self.waiting, *([self.open] if self.open is not None else [])]
 
-    def has_before(self, batch: OutgoingBatch) -> bool:
+    def has_earlier_batch(self, batch: OutgoingBatch) -> bool:
         """Whether a batch with an earlier sequence is in flight, or will be sent again."""
-        return any(_before(other, batch) for other in (*self.flying, *self.again))
+        return any(_has_earlier_sequence(other, batch) for other in (*self.flying, *self.again))
 
     def remove(self, batch: OutgoingBatch) -> None:
         """Removes a batch that is not in flight."""
@@ -145,7 +145,7 @@ class Accumulator:
         go to another partition. Raises BufferFullError, and does not add the record then.
         """
         if headers:
-            size = size_bound(key, value, headers)
+            size = record_size_upper_bound(key, value, headers)
         else:
             size = 24 + (len(key) if key else 0) + (len(value) if value else 0)
         if self.used + size > self.buffer_bytes and self.used:
@@ -155,7 +155,7 @@ class Accumulator:
             )
         queue = self._queues.get((topic, partition))
         if queue is None:
-            queue = self._queues[topic, partition] = _Queue(self.sizes.of(topic))
+            queue = self._queues[topic, partition] = _Queue(self.sizes.batch_bytes_for(topic))
         closed = False
         batch = queue.open
         if batch is not None and batch.size + size > queue.batch_bytes:
@@ -184,7 +184,7 @@ class Accumulator:
         closed = []
         for slot, queue in self._active.items():
             batch = queue.open
-            if batch is None or self._blocked(queue):
+            if batch is None or self._is_open_batch_blocked(queue):
                 continue
             if flush or now - batch.born >= self.linger_s:
                 queue.waiting.append(batch)
@@ -192,15 +192,15 @@ class Accumulator:
                 closed.append(slot)
         return closed
 
-    def _blocked(self, queue: _Queue) -> bool:
+    def _is_open_batch_blocked(self, queue: _Queue) -> bool:
         """Whether other batches of this partition must be sent or answered before its open batch."""
         return bool(queue.waiting or queue.again) or len(queue.flying) >= self.in_flight_max
 
-    def ready(self, now: float) -> list[Slot]:
+    def ready_partitions(self, now: float) -> list[Slot]:
         """The partitions that may send a batch now."""
-        return [slot for slot, queue in self._active.items() if self._next(queue, now) is not None]
+        return [slot for slot, queue in self._active.items() if self._next_sendable_batch(queue, now) is not None]
 
-    def may_go_to(self, slot: Slot, node: int) -> bool:
+    def can_send_to_node(self, slot: Slot, node: int) -> bool:
         """Whether the partition's next batch may go to this broker: no batch is in flight to another broker.
 
         The other broker may still write its batches. A batch that overtakes them would be out of order.
@@ -208,17 +208,17 @@ class Accumulator:
         queue = self._queues[slot]
         return not queue.flying or queue.node == node
 
-    def next_wake(self, now: float) -> float | None:
+    def next_wakeup_time(self, now: float) -> float | None:
         """When a batch next becomes ready or may expire merely because time passes; None: never."""
         times = [self._expiry] if self.records else []
         for queue in self._active.values():
-            if queue.open is not None and not self._blocked(queue):
+            if queue.open is not None and not self._is_open_batch_blocked(queue):
                 times.append(queue.open.born + self.linger_s)
             if queue.again and not queue.flying and queue.again[0].retry_at > now:
                 times.append(queue.again[0].retry_at)
         return min(times) if times else None
 
-    def _next(self, queue: _Queue, now: float) -> OutgoingBatch | None:
+    def _next_sendable_batch(self, queue: _Queue, now: float) -> OutgoingBatch | None:
         if queue.again:
             first = queue.again[0]
             if queue.flying or first.retry_at > now:
@@ -227,31 +227,31 @@ class Accumulator:
             first = queue.waiting[0]
         else:
             return None
-        return first if self._may_number(queue, first) else None
+        return first if self._can_assign_sequence(queue, first) else None
 
-    def _may_number(self, queue: _Queue, batch: OutgoingBatch) -> bool:
+    def _can_assign_sequence(self, queue: _Queue, batch: OutgoingBatch) -> bool:
         if not self.idempotent or batch.sequence >= 0:
             return True
         if queue.numbered:
             return not queue.gap
         return self._identity > 0 and not (queue.spent and queue.identity == self._identity)
 
-    def take(self, slot: Slot, now: float, node: int = -1) -> OutgoingBatch | None:
+    def take_next_batch(self, slot: Slot, now: float, node: int = -1) -> OutgoingBatch | None:
         """The partition's next batch, encoded, with a sequence, and now in flight to ``node``; None if there is none.
 
-        If the encoding raises, nothing has changed; see ``refuse``.
+        If the encoding raises, nothing has changed; see ``fail_unencodable_batch``.
         """
         queue = self._queues[slot]
         while True:
-            batch = self._next(queue, now)
-            if batch is None or not self.may_go_to(slot, node):
+            batch = self._next_sendable_batch(queue, now)
+            if batch is None or not self.can_send_to_node(slot, node):
                 return None
             if batch.encoded is None:
                 batch.encoded = Encoded(batch.entries, self.codec)
-            if self.sizes.fits(batch):
+            if self.sizes.can_send_unsplit(batch):
                 break
-            self._cut(queue, batch)
-        self._pop(queue)
+            self._split_batch(queue, batch)
+        self._pop_next_batch(queue)
         if self.idempotent and batch.sequence < 0:
             if not queue.numbered:
                 self._begin_epoch(queue)
@@ -264,15 +264,15 @@ class Accumulator:
         batch.tries += 1
         return batch
 
-    def refuse(self, slot: Slot, now: float, error: LogeionError) -> None:
-        """Fails the batch that ``take`` could not encode."""
+    def fail_unencodable_batch(self, slot: Slot, now: float, error: LogeionError) -> None:
+        """Fails the batch that ``take_next_batch`` could not encode."""
         queue = self._queues[slot]
-        batch = self._next(queue, now)
+        batch = self._next_sendable_batch(queue, now)
         if batch is not None:
-            self._pop(queue)
-            self._fail(queue, batch, error)
+            self._pop_next_batch(queue)
+            self._fail_batch(queue, batch, error)
 
-    def bytes_of(self, batch: OutgoingBatch) -> bytes:
+    def serialize_batch(self, batch: OutgoingBatch) -> bytes:
         """The batch's bytes for a Produce request."""
         assert batch.encoded is not None
         if not self.idempotent:
@@ -280,84 +280,86 @@ class Accumulator:
         queue = self._queues[batch.topic, batch.partition]
         return batch.encoded.batch(queue.producer_id, queue.producer_epoch, batch.sequence)
 
-    def succeeded(self, batch: OutgoingBatch, base_offset: int, log_append_time_ms: int = -1) -> None:
+    def on_batch_acknowledged(self, batch: OutgoingBatch, base_offset: int, log_append_time_ms: int = -1) -> None:
         """Settles a batch that the broker has acknowledged."""
         queue = self._queues[batch.topic, batch.partition]
-        self._landed(queue, batch)
+        self._remove_from_in_flight(queue, batch)
         if batch.torn:  # accepted in order, so the batch that it was cut out of was never written
             for other in queue.again:
                 other.torn = False
         batch.base_offset = base_offset
         batch.log_append_time_ms = log_append_time_ms
-        self._settle(queue, batch)
+        self._release_and_complete(queue, batch)
 
-    def failed(self, batch: OutgoingBatch, error: LogeionError, now: float, backoff_s: float) -> bool:
+    def retry_or_fail_batch(self, batch: OutgoingBatch, error: LogeionError, now: float, backoff_s: float) -> bool:
         """Handles a batch that was refused or got no answer. Returns whether it will be sent again."""
         queue = self._queues[batch.topic, batch.partition]
-        self._landed(queue, batch)
+        self._remove_from_in_flight(queue, batch)
         if self.idempotent and isinstance(error, DuplicateSequenceNumberError):
-            self._settle(queue, batch)
+            self._release_and_complete(queue, batch)
             return False
         if batch.done:  # failed at its deadline, before this answer
-            self._fail(queue, batch, error)
+            self._fail_batch(queue, batch, error)
             return False
         if now - batch.born >= self.delivery_timeout_s:
-            self._fail(queue, batch, _late(batch, self.delivery_timeout_s, error))
+            self._fail_batch(queue, batch, _delivery_timeout_error(batch, self.delivery_timeout_s, error))
             return False
         batch.trouble = error
         if isinstance(error, MessageTooLargeError) and len(batch.entries) > 1:
-            self.sizes.refused(batch)
-            self._again(queue, batch)
-            self._cut(queue, batch)
+            self.sizes.on_batch_too_large(batch)
+            self._queue_for_retry(queue, batch)
+            self._split_batch(queue, batch)
             return True
         gap = queue.gap
-        if self.idempotent and (goes_on := self._renumbered(queue, batch, error)) is not None:
+        if self.idempotent and (goes_on := self._handle_sequence_error(queue, batch, error)) is not None:
             if goes_on:
                 # Only the batch that opened the gap waits: a broker that keeps refusing must not be asked constantly.
                 batch.retry_at = now + backoff_s if queue.gap and not gap else now
-                self._again(queue, batch)
+                self._queue_for_retry(queue, batch)
             else:
-                self._fail(queue, batch, error)
+                self._fail_batch(queue, batch, error)
             return goes_on
-        advice = advise(error)
+        advice = retry_advice(error)
         if advice.retry:
             batch.unsure = batch.unsure or advice.maybe_done
             batch.retry_at = now + backoff_s
-            self._again(queue, batch)
+            self._queue_for_retry(queue, batch)
             return True
-        self._fail(queue, batch, error)
+        self._fail_batch(queue, batch, error)
         return False
 
-    def _renumbered(self, queue: _Queue, batch: OutgoingBatch, error: LogeionError) -> bool | None:
+    def _handle_sequence_error(self, queue: _Queue, batch: OutgoingBatch, error: LogeionError) -> bool | None:
         """Handles an error about sequences, epochs or producer ids. Returns None for every other error.
 
         True: the batch is sent again, with a new sequence if necessary. False: it fails.
         """
         if isinstance(error, OutOfOrderSequenceNumberError):
-            if batch.torn and not queue.has_before(batch):
+            if batch.torn and not queue.has_earlier_batch(batch):
                 return False  # the batch that it was cut out of may have been written
             if queue.gap:
-                self._unnumber(queue, batch)
-            elif not queue.has_before(batch):
+                self._clear_sequence(queue, batch)
+            elif not queue.has_earlier_batch(batch):
                 # All earlier batches were acknowledged, so the broker has lost some. It has not written this one.
-                self._leave_gap(queue, refused=batch.sequence == 0)
-                self._unnumber(queue, batch)
+                self._mark_sequence_gap(queue, refused=batch.sequence == 0)
+                self._clear_sequence(queue, batch)
             return True
         if isinstance(error, UnknownProducerIdError):
             # A broker forgets a producer with its records, usually by retention: sending again duplicates nothing.
-            self._leave_gap(queue, refused=batch.sequence == 0)
-            self._unnumber(queue, batch)
+            self._mark_sequence_gap(queue, refused=batch.sequence == 0)
+            self._clear_sequence(queue, batch)
             return True
         if isinstance(error, InvalidProducerEpochError | ProducerFencedError):
             # Tansu answers ProducerFencedError for an epoch that it has not given out itself.
-            self._leave_gap(queue, refused=True)
+            self._mark_sequence_gap(queue, refused=True)
             if batch.unsure:
                 return False  # in a new epoch the broker could not detect a duplicate
-            self._unnumber(queue, batch)
+            self._clear_sequence(queue, batch)
             return True
         return None
 
-    def expire(self, now: float, why: Callable[[Slot], LogeionError | None] = lambda _: None) -> list[OutgoingBatch]:
+    def expire_batches(
+        self, now: float, why: Callable[[Slot], LogeionError | None] = lambda _: None
+    ) -> list[OutgoingBatch]:
         """Fails the batches that are older than ``delivery_timeout_s``, and returns them.
 
         A batch in flight still counts towards the buffer and the sequences until it is answered. ``why`` returns the
@@ -368,7 +370,7 @@ class Accumulator:
         self._expiry = math.inf
         expired: list[tuple[_Queue, OutgoingBatch]] = []
         for queue in self._active.values():
-            for batch in queue.unsettled():
+            for batch in queue.pending_batches():
                 if (deadline := batch.born + self.delivery_timeout_s) <= now:
                     expired.append((queue, batch))
                 else:
@@ -376,32 +378,37 @@ class Accumulator:
         for queue, batch in expired:
             trouble = why((batch.topic, batch.partition)) or batch.trouble
             if batch.in_flight:
-                batch.error = _late(batch, self.delivery_timeout_s, trouble or _UNANSWERED)
-                self._complete(batch)
+                batch.error = _delivery_timeout_error(batch, self.delivery_timeout_s, trouble or _UNANSWERED)
+                self._complete_batch(batch)
             else:
                 queue.remove(batch)
-                self._fail(queue, batch, _late(batch, self.delivery_timeout_s, trouble))
+                self._fail_batch(queue, batch, _delivery_timeout_error(batch, self.delivery_timeout_s, trouble))
         return [batch for _, batch in expired]
 
     def fail_all(self, error: LogeionError) -> None:
         """Fails all batches that are not in flight. Those in flight wait for their answers."""
-        left = [(queue, batch) for queue in self._active.values() for batch in queue.unsettled() if not batch.in_flight]
+        left = [
+            (queue, batch)
+            for queue in self._active.values()
+            for batch in queue.pending_batches()
+            if not batch.in_flight
+        ]
         for queue, batch in left:
             queue.remove(batch)
         for queue, batch in left:
-            self._fail(queue, batch, error)
+            self._fail_batch(queue, batch, error)
 
-    def abandon(self, error: LogeionError) -> None:
+    def discard_after_fork(self, error: LogeionError) -> None:
         """Empties the buffer in a forked child, without callbacks: the parent process sends these records."""
-        for batch in self.unsettled():
+        for batch in self.pending_batches():
             batch.error, batch.done = error, True
         self._queues.clear()
         self._active.clear()
         self.used = self.records = 0
 
-    def unsettled(self) -> list[OutgoingBatch]:
+    def pending_batches(self) -> list[OutgoingBatch]:
         """All batches that are neither acknowledged nor failed."""
-        return [batch for queue in self._active.values() for batch in queue.unsettled()]
+        return [batch for queue in self._active.values() for batch in queue.pending_batches()]
 
     @property
     def needs_producer_id(self) -> bool:
@@ -433,26 +440,26 @@ class Accumulator:
         queue.next_sequence = 0
         queue.gap = False
 
-    def _leave_gap(self, queue: _Queue, *, refused: bool = False) -> None:
+    def _mark_sequence_gap(self, queue: _Queue, *, refused: bool = False) -> None:
         queue.gap = True
         if refused or queue.producer_epoch >= EPOCH_MAX:
             queue.spent = True
             self._spent = self._spent or queue.identity == self._identity
 
-    def _pop(self, queue: _Queue) -> None:
+    def _pop_next_batch(self, queue: _Queue) -> None:
         if queue.again:
             queue.again.pop(0)
         else:
             queue.waiting.popleft()
 
-    def _landed(self, queue: _Queue, batch: OutgoingBatch) -> None:
+    def _remove_from_in_flight(self, queue: _Queue, batch: OutgoingBatch) -> None:
         if batch.in_flight:
             batch.in_flight = False
             queue.flying.remove(batch)
 
-    def _cut(self, queue: _Queue, batch: OutgoingBatch) -> None:
+    def _split_batch(self, queue: _Queue, batch: OutgoingBatch) -> None:
         """Replaces a waiting batch by smaller ones, and limits the size of the topic's future batches."""
-        parts = batch.cut(self.sizes.fit(batch))
+        parts = batch.split(self.sizes.update_batch_bytes(batch))
         if batch in queue.again:
             at = queue.again.index(batch)
             queue.again[at : at + 1] = parts
@@ -463,26 +470,26 @@ class Accumulator:
             queue.numbered += len(parts) - 1
         for (topic, _), other in self._queues.items():
             if topic == batch.topic:
-                other.batch_bytes = self.sizes.of(topic)
+                other.batch_bytes = self.sizes.batch_bytes_for(topic)
 
-    def _again(self, queue: _Queue, batch: OutgoingBatch) -> None:
+    def _queue_for_retry(self, queue: _Queue, batch: OutgoingBatch) -> None:
         """Puts a batch among those to be sent again. Batches without a sequence come last, in order of age."""
         queue.again.append(batch)
         queue.again.sort(key=lambda batch: (batch.sequence < 0, batch.number))
 
-    def _unnumber(self, queue: _Queue, batch: OutgoingBatch) -> None:
+    def _clear_sequence(self, queue: _Queue, batch: OutgoingBatch) -> None:
         if batch.sequence >= 0:
             batch.sequence = -1
             queue.numbered -= 1
 
-    def _fail(self, queue: _Queue, batch: OutgoingBatch, error: LogeionError) -> None:
+    def _fail_batch(self, queue: _Queue, batch: OutgoingBatch, error: LogeionError) -> None:
         if batch.sequence >= 0:
-            self._leave_gap(queue)
+            self._mark_sequence_gap(queue)
         if not batch.done:
             batch.error = error
-        self._settle(queue, batch)
+        self._release_and_complete(queue, batch)
 
-    def _settle(self, queue: _Queue, batch: OutgoingBatch) -> None:
+    def _release_and_complete(self, queue: _Queue, batch: OutgoingBatch) -> None:
         if batch.sequence >= 0:
             queue.numbered -= 1
         self.used -= batch.size - BATCH_OVERHEAD
@@ -490,9 +497,9 @@ class Accumulator:
         if queue.empty:
             self._active.pop((batch.topic, batch.partition), None)
         if not batch.done:
-            self._complete(batch)
+            self._complete_batch(batch)
 
-    def _complete(self, batch: OutgoingBatch) -> None:
+    def _complete_batch(self, batch: OutgoingBatch) -> None:
         if self.on_done is not None:
             self.on_done(batch)
         batch.done = True
@@ -506,12 +513,12 @@ class Accumulator:
 _UNANSWERED = ClientError("the broker has not answered, but may have stored the records", "check the broker's load")
 
 
-def _before(batch: OutgoingBatch, other: OutgoingBatch) -> bool:
+def _has_earlier_sequence(batch: OutgoingBatch, other: OutgoingBatch) -> bool:
     """Whether the sequence of ``batch`` comes before that of ``other``; sequences wrap at 2^31."""
     return batch.sequence >= 0 and 0 < (other.sequence - batch.sequence) % SEQUENCE_LIMIT < SEQUENCE_LIMIT // 2
 
 
-def _late(batch: OutgoingBatch, limit_s: float, last: LogeionError | None) -> DeadlineError:
+def _delivery_timeout_error(batch: OutgoingBatch, limit_s: float, last: LogeionError | None) -> DeadlineError:
     why = f"; last: {said(last)}" if last is not None else ""
     hint = last.hint if isinstance(last, ClientError) and last.hint else "check that the partition has a leader"
     return DeadlineError(

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from logeion.wire.errors import LogeionError
 
-from .record_bytes import BATCH_OVERHEAD, Encoded, Entry, size_bound
+from .record_bytes import BATCH_OVERHEAD, Encoded, Entry, record_size_upper_bound
 
 SEQUENCE_LIMIT = 1 << 31
 # The share of the limit that a cut batch may use: how well its records compress is only a guess.
@@ -28,11 +28,11 @@ class Failure:
         self.logged: bool = False
 
     @property
-    def unseen(self) -> int:
+    def unseen_count(self) -> int:
         """The number of records whose error the program has not got."""
         return self.merged + self.seen.count(0)
 
-    def see_all(self) -> None:
+    def mark_all_seen(self) -> None:
         """Notes that the program has got the error of all records."""
         self.seen, self.merged = bytearray(b"\1" * len(self.seen)), 0
 
@@ -41,8 +41,8 @@ class OutgoingBatch:
     """Records of one partition that are sent together.
 
     Once the batch is ``done``, either ``error`` or ``base_offset`` is set. The offset stays -1 with acks=0, and for a
-    duplicate whose offset the broker has forgotten. A batch that was ``cut`` is never done itself. Each of its
-    ``parts`` is, and ``part`` finds the one with a given record.
+    duplicate whose offset the broker has forgotten. A batch that was ``split`` is never done itself. Each of its
+    ``parts`` is, and ``locate_record`` finds the one with a given record.
     """
 
     __slots__ = (
@@ -74,11 +74,11 @@ class OutgoingBatch:
         self.callbacks: list[tuple[int, Done]] = []
         self.parts: list[tuple[int, OutgoingBatch]] = []  # (index of the part's first record here, the part)
 
-    def when_done(self, callback: Done, index: int = -1) -> None:
+    def add_done_callback(self, callback: Done, index: int = -1) -> None:
         """Calls ``callback(batch)`` once the record at ``index`` is acknowledged or has failed (-1: all records)."""
         self.callbacks.append((index, callback))
 
-    def part(self, index: int) -> tuple[OutgoingBatch, int]:
+    def locate_record(self, index: int) -> tuple[OutgoingBatch, int]:
         """(the batch that has the record at ``index`` now, the record's index there)."""
         batch = self
         while batch.parts:
@@ -86,40 +86,40 @@ class OutgoingBatch:
             batch, index = found, index - start
         return batch, index
 
-    def look(self, index: int) -> LogeionError | None:
+    def get_error_and_mark_seen(self, index: int) -> LogeionError | None:
         """The error of the record at ``index``, for the program: from now on the failure counts as seen."""
-        batch, index = self.part(index)
+        batch, index = self.locate_record(index)
         if batch.failure is not None:
             batch.failure.seen[index] = 1
         return batch.error
 
-    def cut(self, most: int) -> list[OutgoingBatch]:
+    def split(self, most: int) -> list[OutgoingBatch]:
         """Cuts the batch into parts of at most ``most`` bytes before compression, each with its share of the sequence.
 
         A record that is larger by itself gets its own part.
         """
         found: list[tuple[int, OutgoingBatch]] = []
         for index, entry in enumerate(self.entries):
-            size = size_bound(*entry[1:])
+            size = record_size_upper_bound(*entry[1:])
             if not found or found[-1][1].size + size > most:
-                found.append((index, self._part(index)))
+                found.append((index, self._new_sub_batch(index)))
             part = found[-1][1]
             part.entries.append(entry)
             part.size += size
         for index, callback in self.callbacks:
             if index < 0:
-                callback = _after(len(found), callback, self)
+                callback = _countdown_callback(len(found), callback, self)
                 for _, part in found:
                     part.callbacks.append((-1, callback))
             else:
                 start, part = next(part for part in reversed(found) if part[0] <= index)
                 part.callbacks.append((index - start, callback))
-        # Set only once the parts are complete: another thread may be calling ``part``.
+        # Set only once the parts are complete: another thread may be calling ``locate_record``.
         self.parts = found
         self.callbacks, self.entries, self.encoded = [], [], None
         return [part for _, part in found]
 
-    def _part(self, index: int) -> OutgoingBatch:
+    def _new_sub_batch(self, index: int) -> OutgoingBatch:
         part = OutgoingBatch(self.topic, self.partition, self.born, (self.number[0], self.number[1] + index))
         if self.sequence >= 0:
             part.sequence = (self.sequence + index) % SEQUENCE_LIMIT
@@ -128,17 +128,17 @@ class OutgoingBatch:
         return part
 
 
-def _after(count: int, callback: Done, whole: OutgoingBatch) -> Done:
+def _countdown_callback(count: int, callback: Done, whole: OutgoingBatch) -> Done:
     """A callback that calls ``callback(whole)`` once it was called ``count`` times."""
     left = count
 
-    def counted(_: OutgoingBatch) -> None:
+    def count_down(_: OutgoingBatch) -> None:
         nonlocal left
         left -= 1
         if not left:
             callback(whole)
 
-    return counted
+    return count_down
 
 
 class Sizes:
@@ -149,11 +149,11 @@ class Sizes:
         self.limits: dict[str, int] = {}  # the largest batch that the broker accepts, as sent
         self._fitting: dict[str, int] = {}  # the size before compression that fits into the limit
 
-    def of(self, topic: str) -> int:
+    def batch_bytes_for(self, topic: str) -> int:
         """The size before compression at which a batch of this topic is full."""
         return self._fitting.get(topic, self._batch_bytes)
 
-    def fits(self, batch: OutgoingBatch) -> bool:
+    def can_send_unsplit(self, batch: OutgoingBatch) -> bool:
         """Whether the batch is sent uncut: it is within the limit, or cannot be cut.
 
         A batch that may have been written is not cut, so that the broker recognises its sequence.
@@ -163,7 +163,7 @@ class Sizes:
             return True
         return batch.encoded.size <= limit
 
-    def refused(self, batch: OutgoingBatch) -> None:
+    def on_batch_too_large(self, batch: OutgoingBatch) -> None:
         """Notes that the broker refused this batch as too large.
 
         If the batch is within the known limit, the real limit is unknown: the topic may use another codec, or the
@@ -173,7 +173,7 @@ class Sizes:
         if len(batch.entries) > 1 and size <= self.limits.get(batch.topic, size):
             self.limits[batch.topic] = size // 2
 
-    def fit(self, batch: OutgoingBatch) -> int:
+    def update_batch_bytes(self, batch: OutgoingBatch) -> int:
         """The size before compression that fits the topic's limit, estimated from how well this batch was compressed.
 
         It becomes the size of the topic's future batches, too.

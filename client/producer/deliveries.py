@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Protocol, cast
 
 from logeion.wire.errors import LogeionError
 
-from ..arguments import checked_argument
+from ..arguments import coerce_argument
 from ..telemetry import SENT, Span, error_type
 from .batches import Done, OutgoingBatch
 from .failures import Failures
@@ -30,10 +30,10 @@ class RecordMetadata(NamedTuple):
     """The record's timestamp; the broker's time if the topic uses LogAppendTime."""
 
 
-def metadata_of(batch: OutgoingBatch, index: int, timestamp_ms: int) -> RecordMetadata:
+def record_metadata(batch: OutgoingBatch, index: int, timestamp_ms: int) -> RecordMetadata:
     """The place of an acknowledged record."""
     if batch.parts:
-        batch, index = batch.part(index)
+        batch, index = batch.locate_record(index)
     offset = batch.base_offset + index if batch.base_offset >= 0 else -1
     stamp = batch.log_append_time_ms if batch.log_append_time_ms >= 0 else timestamp_ms
     return tuple.__new__(RecordMetadata, (batch.topic, batch.partition, offset, stamp))  # without a call in Python
@@ -56,25 +56,25 @@ class Delivery:
 
     def done(self) -> bool:
         """Whether the record is acknowledged or has failed."""
-        return self._batch.part(self._index)[0].done
+        return self._batch.locate_record(self._index)[0].done
 
     def exception(self) -> LogeionError | None:
         """The record's error; None if the record is acknowledged, or not done yet."""
-        return self._batch.look(self._index)
+        return self._batch.get_error_and_mark_seen(self._index)
 
     def peek(self) -> LogeionError | None:
         """Internal: like ``exception``, but the failure does not count as seen by the program."""
-        return self._batch.part(self._index)[0].error
+        return self._batch.locate_record(self._index)[0].error
 
     def result(self) -> RecordMetadata:
         """The record's place. Raises the record's error, or asyncio.InvalidStateError before it is done."""
-        batch, index = self._batch.part(self._index)
+        batch, index = self._batch.locate_record(self._index)
         if not batch.done:
             raise asyncio.InvalidStateError("the record is not acknowledged yet")
         if batch.error is not None:
-            batch.look(index)
+            batch.get_error_and_mark_seen(index)
             raise batch.error
-        return metadata_of(batch, index, self._timestamp_ms)
+        return record_metadata(batch, index, self._timestamp_ms)
 
     def add_done_callback(self, callback: Callable[[Delivery], object]) -> None:
         """Calls ``callback(delivery)`` once the record is done, or now if it already is.
@@ -82,14 +82,14 @@ class Delivery:
         What the callback raises is only logged.
         """
         if not callable(cast(object, callback)):
-            checked_argument("callback", callback, Callable)
-        batch, index = self._batch.part(self._index)
+            coerce_argument("callback", callback, Callable)
+        batch, index = self._batch.locate_record(self._index)
         if batch.done:
-            self._call_back(callback)
+            self._run_callback(callback)
         else:
-            batch.when_done(lambda _: self._call_back(callback), index)
+            batch.add_done_callback(lambda _: self._run_callback(callback), index)
 
-    def _call_back(self, callback: Callable[[Delivery], object]) -> None:
+    def _run_callback(self, callback: Callable[[Delivery], object]) -> None:
         # An error in the program's callback must not end the task that handles the other records of this answer.
         try:
             callback(self)
@@ -99,16 +99,16 @@ class Delivery:
             )
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
-        batch, index = self._batch.part(self._index)
+        batch, index = self._batch.locate_record(self._index)
         if not batch.done:
             arrived: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-            def wake(_: OutgoingBatch) -> None:
+            def wake_waiter(_: OutgoingBatch) -> None:
                 if not arrived.done():
                     self.exception()  # seen now, because another task's flush may end before this task runs
                     arrived.set_result(None)
 
-            batch.when_done(wake, index)
+            batch.add_done_callback(wake_waiter, index)
             if self._on_wait is not None:
                 self._on_wait(batch)
             yield from arrived.__await__()
@@ -127,17 +127,17 @@ def end_span(span: Span, outcome: Outcome) -> None:
     """Ends the span of sending a record."""
     if (error := outcome.peek()) is None:
         place = outcome.result()
-        span.stored(place.partition, place.offset)
+        span.set_record_position(place.partition, place.offset)
     span.end(error)
 
 
-def traced(delivery: Delivery, span: Span) -> Delivery:
+def end_span_when_done(delivery: Delivery, span: Span) -> Delivery:
     """The delivery, which ends ``span`` once it is done."""
     delivery.add_done_callback(lambda done: end_span(span, done))
     return delivery
 
 
-def note_done(failures: Failures, batch: OutgoingBatch) -> None:
+def record_batch_outcome(failures: Failures, batch: OutgoingBatch) -> None:
     """Adds a batch that is acknowledged or has failed to the metrics, and a failed one to ``failures``."""
     SENT.add(len(batch.entries), batch.topic, error_type(batch.error))
     if batch.error is not None:

@@ -39,58 +39,58 @@ class Failures:
         failure = Failure(topic, error, records, clock.now())
         if not self.muted:
             if len(self._kept) >= KEPT:
-                self._shorten()
+                self._compact_failures()
             self._kept.append(failure)
             if self._timer is None and not self.counted:
-                self._log_after(failure)
+                self._schedule_logging(failure)
         return failure
 
     def raise_unseen(self) -> None:
         """With ``raises``, raises the first error that the program has not seen. Its note counts the other ones."""
-        if self.raises and (unseen := self._unseen()):
+        if self.raises and (unseen := self._unseen_failures()):
             error = unseen[0].error
-            error.add_note(_summary(unseen))
+            error.add_note(_format_summary(unseen))
             for failure in unseen:
-                failure.see_all()
+                failure.mark_all_seen()
             raise error
 
-    def finish(self) -> None:
+    def report_remaining(self) -> None:
         """Raises or logs what is left at the producer's end."""
         self.raise_unseen()
         self.log_now()
 
     def log_now(self) -> None:
         """Logs what is not logged yet, without waiting for the program or the interval."""
-        self._log(self._unseen())
+        self._log_new_failures(self._unseen_failures())
 
     def stop_timer(self) -> None:
         """Ends the logging by time. It runs on the producer's loop."""
         if self._timer is not None:
             self._timer.cancel()
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Drops all failures in a forked child: the parent process reports them."""
         self._kept = []
 
-    def _unseen(self) -> list[Failure]:
-        return [failure for failure in self._kept if failure.unseen and failure.error not in self._known]
+    def _unseen_failures(self) -> list[Failure]:
+        return [failure for failure in self._kept if failure.unseen_count and failure.error not in self._known]
 
-    def _log_after(self, failure: Failure) -> None:
-        self._timer = clock.Timer(max(failure.at + GRACE_S, self._quiet_until), self._log_due)
+    def _schedule_logging(self, failure: Failure) -> None:
+        self._timer = clock.Timer(max(failure.at + GRACE_S, self._quiet_until), self._log_due_failures)
 
-    def _log_due(self) -> None:
+    def _log_due_failures(self) -> None:
         self._timer = None
-        unseen, now = self._unseen(), clock.now()
+        unseen, now = self._unseen_failures(), clock.now()
         self._kept = [failure for failure in unseen if self.raises or not failure.logged]
         waiting = [failure for failure in unseen if not failure.logged]
         due = [failure for failure in waiting if failure.at + GRACE_S <= now + clock.EARLY_S]
         if due:
             self._quiet_until = now + INTERVAL_S
         if len(waiting) > len(due):
-            self._log_after(waiting[len(due)])
-        self._log(due)
+            self._schedule_logging(waiting[len(due)])
+        self._log_new_failures(due)
 
-    def _log(self, failures: Iterable[Failure]) -> None:
+    def _log_new_failures(self, failures: Iterable[Failure]) -> None:
         new = [
             failure
             for failure in failures
@@ -99,16 +99,18 @@ class Failures:
         for failure in new:
             failure.logged = True
         if new:
-            log.error("%s", _summary(new))
+            log.error("%s", _format_summary(new))
 
-    def _shorten(self) -> None:
-        kept = self._unseen()
+    def _compact_failures(self) -> None:
+        kept = self._unseen_failures()
         if len(kept) > KEPT // 2:
-            kept = _merged(f for f in kept if f.logged and self.raises) + _merged(f for f in kept if not f.logged)
+            kept = _merge_failures(f for f in kept if f.logged and self.raises) + _merge_failures(
+                f for f in kept if not f.logged
+            )
         self._kept = kept
 
 
-def _merged(failures: Iterable[Failure]) -> list[Failure]:
+def _merge_failures(failures: Iterable[Failure]) -> list[Failure]:
     """One failure for each topic and class of error, with the first such error."""
     found: dict[tuple[str, type], Failure] = {}
     for failure in failures:
@@ -116,21 +118,21 @@ def _merged(failures: Iterable[Failure]) -> list[Failure]:
         if kind not in found:
             found[kind] = Failure(failure.topic, failure.error, 0, failure.at)
             found[kind].logged = failure.logged
-        found[kind].merged += failure.unseen
+        found[kind].merged += failure.unseen_count
     return list(found.values())
 
 
-def _summary(failures: Iterable[Failure]) -> str:
-    merged = _merged(failures)
+def _format_summary(failures: Iterable[Failure]) -> str:
+    merged = _merge_failures(failures)
     parts = [
-        f"sending {_records(failure.unseen)} to topic {failure.topic!r} failed: "
+        f"sending {_format_record_count(failure.unseen_count)} to topic {failure.topic!r} failed: "
         f"{type(failure.error).__name__}: {failure.error}"
         for failure in merged[:CAUSES]
     ]
-    if rest := sum(failure.unseen for failure in merged[CAUSES:]):
-        parts.append(f"{_records(rest)} of other topics or with other errors failed too")
+    if rest := sum(failure.unseen_count for failure in merged[CAUSES:]):
+        parts.append(f"{_format_record_count(rest)} of other topics or with other errors failed too")
     return "; ".join(parts)
 
 
-def _records(count: int) -> str:
+def _format_record_count(count: int) -> str:
     return "1 record" if count == 1 else f"{count} records"

@@ -14,7 +14,7 @@ from logeion.wire.compression import CODECS
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
 
 from .. import clock, telemetry
-from ..arguments import checked_argument, checks_arguments
+from ..arguments import checks_arguments, coerce_argument
 from ..errors import BufferFullError, ClosedError, TransactionStateError
 from ..instance import own_id
 from ..net.cluster import Cluster
@@ -25,13 +25,19 @@ from .accumulator import Accumulator, OutgoingBatch
 from .batches import Done
 from .deliveries import Delivery as Delivery
 from .deliveries import RecordMetadata as RecordMetadata
-from .deliveries import as_bytes, note_done, traced
+from .deliveries import as_bytes, end_span_when_done, record_batch_outcome
 from .failures import Failures
 from .placement import Placement
-from .record_bytes import GivenHeaders, checked_headers, checked_partition, checked_timestamp, size_bound
+from .record_bytes import (
+    GivenHeaders,
+    record_size_upper_bound,
+    validate_headers,
+    validate_partition,
+    validate_timestamp,
+)
 from .record_bytes import Headers as Headers
 from .sender import REQUESTS_IN_FLIGHT, Sender
-from .sender import unsent as unsent
+from .sender import format_unsent_records as format_unsent_records
 from .transaction_accumulator import TransactionAccumulator
 from .transaction_requests import TransactionRequests
 from .transaction_sender import TransactionSender
@@ -135,7 +141,7 @@ class Producer:
         self.failures: Failures = self._sender.failures
         """Internal: the failed records that the program has not looked at."""
         self.failures.raises = raise_on_failure
-        self._accumulator.on_done = partial(note_done, self.failures)
+        self._accumulator.on_done = partial(record_batch_outcome, self.failures)
         # For a program that ends without closing the producer, and without cancelling the tasks of its loop.
         self._last_log = weakref.finalize(self, self.failures.log_now)
         self._append = self._accumulator.append
@@ -162,19 +168,19 @@ class Producer:
         """
         if isinstance(topic, Topic):
             if topic.schemas and not self._sender.ended:
-                await self._registered.register(topic)
+                await self._registered.register_schemas(topic)
             topic = topic.name
         if self._sender.ended:
             raise ClosedError(self._sender.ended, self._sender.hint)
 
-        async def known() -> int:
+        async def fetch_partition_count() -> int:
             info = await self._cluster.topic(topic, auto_create=auto_create)
             if not info.partitions:
                 raise UnknownTopicOrPartitionError(f"topic {topic!r} has no partitions yet")
             return len(info.partitions)
 
-        await self._cluster.retrying(known, what=f"metadata of {topic!r}", deadline_s=self.max_block_s)
-        return self._placement.known(topic)
+        await self._cluster.retrying(fetch_partition_count, what=f"metadata of {topic!r}", deadline_s=self.max_block_s)
+        return self._placement.track_topic(topic)
 
     def lacks(self, topic: str, partition: int | None) -> bool:
         """Internal: whether a record for this partition needs newer metadata: the topic is new, or may have grown."""
@@ -192,7 +198,7 @@ class Producer:
             with contextlib.suppress(LogeionError, TimeoutError):
                 async with clock.timeout(self.max_block_s):
                     await self._cluster.refresh((topic,))
-            self._placement.recount()
+            self._placement.refresh_partition_counts()
 
     @overload
     async def send(
@@ -238,9 +244,9 @@ class Producer:
         number = 0 if state is None else state.number
         span = None
         if type(topic) is not str and type(topic) is not Topic:
-            checked_argument("topic", topic, TopicName)
+            coerce_argument("topic", topic, TopicName)
         if partition is not None:
-            partition = checked_partition(partition)
+            partition = validate_partition(partition)
         try:
             with Turn(self._lines, topic.name if isinstance(topic, Topic) else topic) as turn:
                 try:
@@ -248,18 +254,18 @@ class Producer:
                 except UnregisteredError:
                     await self.prepare(topic)
                     topic, value, key = self.encoded(topic, value, key)
-                headers = checked_headers(headers) if headers else ()
-                stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
+                headers = validate_headers(headers) if headers else ()
+                stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else validate_timestamp(timestamp_ms)
                 if telemetry.tracer is not None and self._traced:
                     span, headers = telemetry.tracer.send(topic, headers)
                 if self.lacks(topic, partition):
                     await self.look_up(topic, partition)
                 until = clock.now() + self.max_block_s
                 if not turn.is_first:
-                    await turn.wait()
+                    await turn.wait_until_first()
                 while True:
                     if state is not None:
-                        state.check_sending(number)  # a record that has waited must not join a later transaction
+                        state.check_can_send(number)  # a record that has waited must not join a later transaction
                     try:
                         batch, index = self.place(topic, value, key, headers, partition, stamp)
                         break
@@ -269,7 +275,7 @@ class Producer:
                         turn.woken = 1
                         try:
                             async with clock.timeout_at(until):
-                                await self.room(size_bound(key, value, headers))
+                                await self.room(record_size_upper_bound(key, value, headers))
                         except TimeoutError:
                             raise full from None
         except BaseException as error:
@@ -277,7 +283,7 @@ class Producer:
                 span.end(error)
             raise
         delivery = Delivery(batch, index, stamp, self.on_wait)
-        return await (delivery if span is None else traced(delivery, span))
+        return await (delivery if span is None else end_span_when_done(delivery, span))
 
     def encoded(self, topic: Any, value: Any, key: Any) -> tuple[str, bytes | None, bytes | None]:
         """Internal: (topic name, value, key) as they are sent. Raises what the serializers or the topic's codec
@@ -290,7 +296,7 @@ class Producer:
             value, key = topic.encode(value, key)  # faster than a star
             return topic.name, value, key
         if type(topic) is not str:
-            checked_argument("topic", topic, TopicName)
+            coerce_argument("topic", topic, TopicName)
         if self._value_serializer is not None:
             value = self._value_serializer(value)
         if self._key_serializer is not None:
@@ -337,8 +343,8 @@ class Producer:
         UnknownTopicOrPartitionError, ClosedError.
         """
         topic, value, key = self.encoded(topic, value, key)
-        headers = checked_headers(headers) if headers else ()
-        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
+        headers = validate_headers(headers) if headers else ()
+        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else validate_timestamp(timestamp_ms)
         if telemetry.tracer is None or not self._traced:
             batch, index = self.place(topic, value, key, headers, partition, stamp)
             return Delivery(batch, index, stamp, self.on_wait)
@@ -348,7 +354,7 @@ class Producer:
         except BaseException as error:
             span.end(error)
             raise
-        return traced(Delivery(batch, index, stamp, self.on_wait), span)
+        return end_span_when_done(Delivery(batch, index, stamp, self.on_wait), span)
 
     def place(
         self,
@@ -361,13 +367,13 @@ class Producer:
     ) -> tuple[OutgoingBatch, int]:
         """Internal: like ``send_nowait``, but for encoded records; returns the record's batch and its index there.
 
-        ``headers`` and ``timestamp_ms`` have passed ``checked_headers`` and ``checked_timestamp``. Raises what
+        ``headers`` and ``timestamp_ms`` have passed ``validate_headers`` and ``validate_timestamp``. Raises what
         ``send_nowait`` raises, and what the program's own partitioner raises.
         """
         count = self._partitions.get(topic)
         if count is None:
             if partition is not None:
-                checked_partition(partition)
+                validate_partition(partition)
             raise UnknownTopicOrPartitionError(f"topic {topic!r} is not prepared: await producer.prepare({topic!r})")
         if self._sender.ended:
             raise ClosedError(self._sender.ended, self._sender.hint)
@@ -380,23 +386,23 @@ class Producer:
                     partition = self._sticky.partition(topic, count)
             else:
                 partition = self._placement.by_key(key, count)
-        elif not 0 <= (partition := partition if type(partition) is int else checked_partition(partition)) < count:
-            self._no_partition(topic, partition)
+        elif not 0 <= (partition := partition if type(partition) is int else validate_partition(partition)) < count:
+            self._check_partition_exists(topic, partition)
         batch, index, closed = self._append(topic, partition, key, value, headers, timestamp_ms, self._clock, movable)
         if closed or not index:
             if movable and closed:
-                self._placement.batch_closed((topic, partition))
+                self._placement.on_batch_closed((topic, partition))
                 partition = self._sticky.partition(topic, count)
                 batch, index, _ = self._append(topic, partition, key, value, headers, timestamp_ms, self._clock)
             self._sender.wake.set()
         return batch, index
 
-    def _no_partition(self, topic: str, partition: int) -> None:
+    def _check_partition_exists(self, topic: str, partition: int) -> None:
         """Raises UnknownTopicOrPartitionError, unless metadata received since then has the partition."""
-        self._placement.recount()
+        self._placement.refresh_partition_counts()
         count = self._partitions[topic]
         if not 0 <= partition < count:
-            self._sender.refresh_soon(topic)
+            self._sender.schedule_metadata_refresh(topic)
             raise UnknownTopicOrPartitionError(f"topic {topic!r} has {count} partitions, but no partition {partition}")
 
     @property
@@ -418,7 +424,7 @@ class Producer:
 
     async def room(self, size: int = 0) -> None:
         """Waits until the buffer is less than half full, so that ``size`` more bytes usually fit."""
-        await self._sender.room(size if type(size) is int else checked_argument("size", size, float))
+        await self._sender.wait_for_buffer_space(size if type(size) is int else coerce_argument("size", size, float))
 
     async def flush(self) -> None:
         """Sends all records now and waits until each is acknowledged or has failed.
@@ -458,11 +464,11 @@ class Producer:
             except BaseException:
                 self.failures.log_now()
                 raise
-        self.failures.finish()
+        self.failures.report_remaining()
 
     async def end(self, *, told: bool) -> None:
-        """Internal: closes the producer without a flush. The caller calls ``failures.finish``."""
+        """Internal: closes the producer without a flush. The caller calls ``failures.report_remaining``."""
         self._closed = True
         self._last_log.detach()
         self._registered.close()
-        await self._sender.end(warned=told)
+        await self._sender.close(warned=told)

@@ -21,7 +21,7 @@ Entry = tuple[int, bytes | None, bytes | None, Headers]
 BATCH_OVERHEAD = 61
 
 
-def _varint(value: int) -> bytes:
+def _compute_varint(value: int) -> bytes:
     value = value << 1 if value >= 0 else (-value << 1) - 1
     out = bytearray()
     while value > 127:
@@ -32,15 +32,15 @@ def _varint(value: int) -> bytes:
 
 
 _SMALL = 8192
-_TABLE = [_varint(number) for number in range(_SMALL)]
+_TABLE = [_compute_varint(number) for number in range(_SMALL)]
 
 
-def varint(value: int) -> bytes:
+def encode_varint(value: int) -> bytes:
     """The number as a zigzag varint."""
-    return _TABLE[value] if 0 <= value < _SMALL else _varint(value)
+    return _TABLE[value] if 0 <= value < _SMALL else _compute_varint(value)
 
 
-def size_bound(key: bytes | None, value: bytes | None, headers: Headers) -> int:
+def record_size_upper_bound(key: bytes | None, value: bytes | None, headers: Headers) -> int:
     """An upper bound of this record's size in a batch, before compression."""
     size = 24 + (len(key) if key else 0) + (len(value) if value else 0)
     for name, content in headers:
@@ -48,7 +48,7 @@ def size_bound(key: bytes | None, value: bytes | None, headers: Headers) -> int:
     return size
 
 
-def checked_headers(headers: Any) -> Headers:
+def validate_headers(headers: Any) -> Headers:
     """A checked copy of the headers, which are encoded only later, in another task. Text becomes UTF-8.
 
     Raises TypeError, ValueError.
@@ -78,7 +78,7 @@ def checked_headers(headers: Any) -> Headers:
     return found
 
 
-def checked_partition(partition: Any) -> int:
+def validate_partition(partition: Any) -> int:
     """The partition's number as an int. Raises TypeError."""
     try:
         return operator.index(partition)
@@ -86,7 +86,7 @@ def checked_partition(partition: Any) -> int:
         raise TypeError(f"partition must be a whole number or None, not {type(partition).__name__}") from None
 
 
-def checked_timestamp(timestamp_ms: Any) -> int:
+def validate_timestamp(timestamp_ms: Any) -> int:
     """The timestamp as an int. Raises TypeError, ValueError."""
     try:
         stamp = operator.index(timestamp_ms)
@@ -107,33 +107,33 @@ def encode_entries(entries: Sequence[Entry]) -> tuple[bytes, int, int]:
     for delta, (timestamp, key, value, headers) in enumerate(entries):
         if timestamp != latest:
             latest, since = timestamp, timestamp - base
-            start = b"\0" + (table[since] if 0 <= since < small else _varint(since))
+            start = b"\0" + (table[since] if 0 <= since < small else _compute_varint(since))
             if timestamp > highest:
                 highest = timestamp
-        number = table[delta] if delta < small else _varint(delta)
-        tail = _headers(headers) if headers else b"\0"
+        number = table[delta] if delta < small else _compute_varint(delta)
+        tail = _encode_headers(headers) if headers else b"\0"
         if key is None:
             key_size, key = b"\1", b""
         else:
             size = len(key)
-            key_size = table[size] if size < small else _varint(size)
+            key_size = table[size] if size < small else _compute_varint(size)
         if value is None:
             value_size, value = b"\1", b""
         else:
             size = len(value)
-            value_size = table[size] if size < small else _varint(size)
+            value_size = table[size] if size < small else _compute_varint(size)
         head = join((start, number, key_size, key, value_size))  # without the value, which is copied only once
         size = len(head) + len(value) + len(tail)
-        pieces += (table[size] if size < small else _varint(size), head, value, tail)
+        pieces += (table[size] if size < small else _compute_varint(size), head, value, tail)
     return join(pieces), base, highest
 
 
-def _headers(headers: Headers) -> bytes:
-    pieces = [varint(len(headers))]
+def _encode_headers(headers: Headers) -> bytes:
+    pieces = [encode_varint(len(headers))]
     for name, content in headers:
         key = name.encode("utf-8", "surrogateescape")
-        pieces += (varint(len(key)), key)
-        pieces += (b"\1",) if content is None else (varint(len(content)), content)
+        pieces += (encode_varint(len(key)), key)
+        pieces += (b"\1",) if content is None else (encode_varint(len(content)), content)
     return b"".join(pieces)
 
 

@@ -28,16 +28,16 @@ from logeion.wire.fields import Struct
 
 from .. import clock
 from ..errors import ClientError, ClosedError, ConnectionLostError
-from ..forks import of_the_parent, watch
+from ..forks import register_for_fork, used_after_fork_error
 from ..net.backoff import Troubles
 from ..net.cluster import ONE_LOOP, Cluster
 from ..net.connection import Connection
-from ..net.retries import advise, backoff_s
-from ..permissions import Permission, add_permission, name_permission
+from ..net.retries import backoff_s, retry_advice
+from ..permissions import Permission, add_missing_permission, add_permission
 from .accumulator import Accumulator, OutgoingBatch, Slot
 from .failures import CAUSES, Failures
 from .placement import Placement
-from .too_large import limit_of, of_one_record
+from .too_large import fetch_max_message_bytes, record_too_large_error
 
 log: logging.Logger = logging.getLogger("logeion.client")
 
@@ -50,7 +50,7 @@ FRESH_S = 0.1
 
 
 class Sender:
-    """Sends a producer's batches from ``start`` to ``end``. ``ended`` says why it no longer accepts records."""
+    """Sends a producer's batches from ``start`` to ``close``. ``ended`` says why it no longer accepts records."""
 
     def __init__(
         self,
@@ -92,16 +92,16 @@ class Sender:
         self._refresh_timer: clock.Timer | None = None
         self._troubles = Troubles()
         self._refreshed_at = clock.now()
-        watch(self)
+        register_for_fork(self)
 
     def forked(self) -> None:
         """Stops the sender in a forked child: the parent process sends the records."""
-        error = of_the_parent()
+        error = used_after_fork_error()
         self.ended, self.hint = error.message, error.hint
-        self._accumulator.abandon(error)
+        self._accumulator.discard_after_fork(error)
         self._task, self._requests, self._room, self._refresh_timer = None, set(), [], None
         self._unanswered.clear()
-        self.failures.forget()
+        self.failures.clear()
 
     @property
     def started(self) -> bool:
@@ -112,7 +112,7 @@ class Sender:
         """Starts the task that sends."""
         self._task = asyncio.create_task(self._run())
 
-    async def room(self, size: int = 0) -> None:
+    async def wait_for_buffer_space(self, size: int = 0) -> None:
         """Waits until the buffer is less than half full, so that ``size`` more bytes usually fit."""
         used, limit = self._accumulator.used, self._accumulator.buffer_bytes
         if not used or (used < limit // 2 and used + size <= limit):
@@ -133,19 +133,19 @@ class Sender:
 
     async def flush(self) -> None:
         """Sends all records now, and waits until those present at the call are acknowledged or have failed."""
-        left = self._accumulator.unsettled()
+        left = self._accumulator.pending_batches()
         if left:
             arrived = self._loop.create_future()
             count = len(left)
 
-            def settled(_: OutgoingBatch) -> None:
+            def on_batch_done(_: OutgoingBatch) -> None:
                 nonlocal count
                 count -= 1
                 if not count and not arrived.done():
                     arrived.set_result(None)
 
             for batch in left:
-                batch.when_done(settled)
+                batch.add_done_callback(on_batch_done)
             self._flushing += 1
             self.wake.set()
             try:
@@ -156,14 +156,14 @@ class Sender:
         try:
             async with clock.timeout(self._request_timeout_s):
                 for connection in list(self._unanswered):
-                    await connection.drained()
+                    await connection.wait_until_drained()
                     self._unanswered.discard(connection)
         except TimeoutError:
             log.warning(
                 "a broker accepted no data for %g s: records sent with acks=0 may be lost", self._request_timeout_s
             )
 
-    async def end(self, *, warned: bool) -> None:
+    async def close(self, *, warned: bool) -> None:
         """Stops sending. Unacknowledged records fail with ClosedError.
 
         A warning with their number is logged, unless ``warned`` says that the caller has logged one.
@@ -174,19 +174,21 @@ class Sender:
         self.failures.counted = True
         self.failures.stop_timer()
         if self._accumulator.records and not warned:
-            log.warning("a producer was closed with %s", unsent(self._accumulator.records, self.unsent_topics()))
+            log.warning(
+                "a producer was closed with %s", format_unsent_records(self._accumulator.records, self.unsent_topics())
+            )
         tasks = [*self._requests, *([self._task] if self._task is not None else [])]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         self._accumulator.fail_all(ClosedError("the producer was closed before this record was acknowledged"))
-        self._release()
+        self._wake_buffer_waiters()
 
     def unsent_topics(self) -> set[str]:
         """The topics of the unacknowledged records."""
-        return {batch.topic for batch in self._accumulator.unsettled()} | self._dropped_topics
+        return {batch.topic for batch in self._accumulator.pending_batches()} | self._dropped_topics
 
-    def _stop(self, cause: BaseException) -> None:
+    def _stop_with_error(self, cause: BaseException) -> None:
         """Fails all records and accepts no more, after a defect in the client or the end of the event loop."""
         if not self.ended:
             self.ended = f"the producer stopped: {cause!r}"
@@ -195,7 +197,9 @@ class Sender:
             if left := self._accumulator.records + self._dropped:
                 why = "event loop ended" if isinstance(cause, asyncio.CancelledError) else f"sender failed ({cause!r})"
                 error = None if isinstance(cause, asyncio.CancelledError) else cause
-                log.warning("a producer's %s with %s", why, unsent(left, self.unsent_topics()), exc_info=error)
+                log.warning(
+                    "a producer's %s with %s", why, format_unsent_records(left, self.unsent_topics()), exc_info=error
+                )
             self.failures.counted = True
             self.failures.log_now()
         for task in self._requests:
@@ -203,28 +207,28 @@ class Sender:
         if self._task is not None and self._task is not asyncio.current_task():
             self._task.cancel()
         self._accumulator.fail_all(ClosedError(self.ended, self.hint))
-        self._release()
+        self._wake_buffer_waiters()
 
-    def _beside(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def _spawn_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Runs ``work`` in its own task, so that it does not delay the sending."""
         task = asyncio.create_task(work)
         self._requests.add(task)
-        task.add_done_callback(self._done)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _done(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._requests.discard(task)
         if not task.cancelled() and (cause := task.exception()) is not None:
-            self._stop(cause)
+            self._stop_with_error(cause)
 
     async def _run(self) -> None:
         try:
-            await self._send_for_ever()
+            await self._send_loop()
         except BaseException as cause:
-            self._stop(cause)
+            self._stop_with_error(cause)
             raise
 
-    async def _send_for_ever(self) -> None:
+    async def _send_loop(self) -> None:
         accumulator = self._accumulator
         while True:
             now = clock.now()
@@ -233,13 +237,13 @@ class Sender:
             if self._awaited and not any(self._busy.values()):
                 flush, self._awaited = True, False
             for slot in accumulator.close_batches(now, flush=flush):
-                self._placement.batch_closed(slot)
-            if accumulator.expire(now, self._why):
-                self._release()
-            self._see_to_producer()
-            self._placement.recount()
-            await self._see_to_metadata(now)
-            await self._send_ready()
+                self._placement.on_batch_closed(slot)
+            if accumulator.expire_batches(now, self._blocking_error):
+                self._wake_buffer_waiters()
+            self._ensure_producer_registered()
+            self._placement.refresh_partition_counts()
+            await self._refresh_metadata_if_due(now)
+            await self._send_ready_batches()
             await self._wait_for_work(now)
 
     async def _wait_for_work(self, looked_at: float) -> None:
@@ -247,7 +251,7 @@ class Sender:
         if self.wake.is_set():
             await asyncio.sleep(0)  # callbacks that keep sending must not block the loop
         else:
-            wake_at = self._accumulator.next_wake(looked_at)
+            wake_at = self._accumulator.next_wakeup_time(looked_at)
             timer = None if wake_at is None else clock.Timer(max(wake_at, clock.now() + 0.001), self.wake.set)
             try:
                 await self.wake.wait()
@@ -256,14 +260,14 @@ class Sender:
                     timer.cancel()
         self.wake.clear()
 
-    def _see_to_producer(self) -> None:
+    def _ensure_producer_registered(self) -> None:
         """Asks for what the brokers must know of this producer before they accept its batches."""
         if self._accumulator.needs_producer_id and not self._asking_id and not self._accumulator.empty:
             self._asking_id = True
-            self._beside(self._new_producer_id())
+            self._spawn_task(self._acquire_producer_id())
 
-    async def _new_producer_id(self) -> None:
-        async def ask() -> InitProducerIdResponse:
+    async def _acquire_producer_id(self) -> None:
+        async def send_init_producer_id() -> InitProducerIdResponse:
             request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=2**31 - 1)
             try:
                 answer = cast(InitProducerIdResponse, await self._cluster.call(INIT_PRODUCER_ID, request))
@@ -276,16 +280,16 @@ class Sender:
 
         try:
             answer = await self._cluster.retrying(
-                ask, what="a producer id", deadline_s=self._accumulator.delivery_timeout_s
+                send_init_producer_id, what="a producer id", deadline_s=self._accumulator.delivery_timeout_s
             )
         except ClusterAuthorizationFailedError as error:
             # The permission to write any topic is enough for a producer id.
-            topics = tuple(sorted({batch.topic for batch in self._accumulator.unsettled()}))
+            topics = tuple(sorted({batch.topic for batch in self._accumulator.pending_batches()}))
             self._accumulator.fail_all(add_permission(error, Permission("WRITE", "topic", topics)))
-            self._release()
+            self._wake_buffer_waiters()
         except LogeionError as error:
             self._accumulator.fail_all(error)
-            self._release()
+            self._wake_buffer_waiters()
         else:
             self._id_trouble = None
             self._accumulator.set_producer_id(answer.producer_id, answer.producer_epoch)
@@ -293,56 +297,58 @@ class Sender:
             self._asking_id = False
             self.wake.set()
 
-    async def _see_to_metadata(self, now: float) -> None:
+    async def _refresh_metadata_if_due(self, now: float) -> None:
         if now - self._refreshed_at >= METADATA_MAX_AGE_S:
             self._refresh_wanted = True
         if self._refresh_wanted and self._refreshing is None:
             self._refresh_wanted = False
             self._refreshed_at = now
-            self._refreshing = self._beside(self._refresh())
+            self._refreshing = self._spawn_task(self._refresh_metadata())
             # If brokers were slow to answer last time, do not wait again: other partitions do not need the metadata.
-            done, _ = await clock.first_done([self._refreshing], FRESH_S if self._metadata_quick else 0.001)
+            done, _ = await clock.wait_first_done([self._refreshing], FRESH_S if self._metadata_quick else 0.001)
             self._metadata_quick = bool(done)
 
-    async def _refresh(self) -> None:
+    async def _refresh_metadata(self) -> None:
         try:
             await self._cluster.refresh(tuple(self._placement.counts))
         except LogeionError:
-            self.refresh_soon(None)
+            self.schedule_metadata_refresh(None)
         else:
             self._metadata_quick = True
         finally:
             self._refreshing = None
             self.wake.set()
 
-    def refresh_soon(self, trouble: Hashable) -> None:
+    def schedule_metadata_refresh(self, trouble: Hashable) -> None:
         """Schedules a metadata refresh, one for all callers. The longer this ``trouble`` lasts, the later it comes."""
         now = clock.now()
-        at = now + self._troubles.wait_s(trouble, now)
+        at = now + self._troubles.retry_delay_s(trouble, now)
         if self._refresh_timer is not None:
             if self._refresh_timer.when <= at:
                 return
             self._refresh_timer.cancel()
-        self._refresh_timer = clock.Timer(at, self._ask_refresh)
+        self._refresh_timer = clock.Timer(at, self._on_refresh_timer)
 
-    def _ask_refresh(self) -> None:
+    def _on_refresh_timer(self) -> None:
         self._refresh_timer = None
         self._refresh_wanted = True
         self.wake.set()
 
-    async def _send_ready(self) -> None:
+    async def _send_ready_batches(self) -> None:
         accumulator, first = self._accumulator, True
         while True:
             now = clock.now()
             by_node: dict[int, list[Slot]] = {}
-            for slot in accumulator.ready(now):
+            for slot in accumulator.ready_partitions(now):
                 try:
                     node = self._cluster.metadata.leader(*slot)
                 except KafkaError:
-                    self.refresh_soon(slot)
-                    self._placement.batch_closed(slot)  # records without a key can go to a partition that has a leader
+                    self.schedule_metadata_refresh(slot)
+                    self._placement.on_batch_closed(
+                        slot
+                    )  # records without a key can go to a partition that has a leader
                     continue
-                if self._busy.get(node, 0) < REQUESTS_IN_FLIGHT and accumulator.may_go_to(slot, node):
+                if self._busy.get(node, 0) < REQUESTS_IN_FLIGHT and accumulator.can_send_to_node(slot, node):
                     by_node.setdefault(node, []).append(slot)
             sent = False
             for node, slots in by_node.items():
@@ -355,14 +361,14 @@ class Sender:
                 if self._acks == 0 and not connection.writable:
                     # With acks=0 records are settled once they are sent. Kept here they count towards buffer_memory;
                     # piled up behind a socket they would not.
-                    connection.when_writable(self.wake.set)
+                    connection.call_when_writable(self.wake.set)
                     continue
-                sent |= self._send_to(connection, node, slots)
+                sent |= self._send_batches_to_node(connection, node, slots)
                 first = False
             if not sent:
                 return
 
-    def _why(self, slot: Slot) -> LogeionError | None:
+    def _blocking_error(self, slot: Slot) -> LogeionError | None:
         """The error that keeps this partition's batches from being sent, if there is one."""
         if self._asking_id and self._id_trouble is not None:
             return self._id_trouble
@@ -383,14 +389,14 @@ class Sender:
                 self.wake.set()
             except LogeionError as error:
                 self._trouble[node] = error
-                self.refresh_soon(node)
+                self.schedule_metadata_refresh(node)
             finally:
                 self._connecting.discard(node)
 
         self._connecting.add(node)
-        self._beside(connect())
+        self._spawn_task(connect())
 
-    def _send_to(self, connection: Connection, node: int, slots: list[Slot]) -> bool:
+    def _send_batches_to_node(self, connection: Connection, node: int, slots: list[Slot]) -> bool:
         now = clock.now()
         batches: list[OutgoingBatch] = []
         size = 0
@@ -398,11 +404,13 @@ class Sender:
         turn = self._busy.get(node, 0) % len(slots)
         for slot in slots[turn:] + slots[:turn]:
             try:
-                batch = self._accumulator.take(slot, now, node)
+                batch = self._accumulator.take_next_batch(slot, now, node)
             except Exception as cause:
                 # Records were checked before, so this is a defect of the client or a lack of memory.
-                self._accumulator.refuse(slot, now, _unexpected(f"a batch of {slot[0]}[{slot[1]}]", cause))
-                self._release()
+                self._accumulator.fail_unencodable_batch(
+                    slot, now, _log_and_wrap_unexpected(f"a batch of {slot[0]}[{slot[1]}]", cause)
+                )
+                self._wake_buffer_waiters()
                 continue
             if batch is None:
                 continue
@@ -413,31 +421,35 @@ class Sender:
         if not batches:
             return False
         try:
-            request = self._request(batches)
+            request = self._build_produce_request(batches)
             if self._acks == 0:
-                connection.send_unanswered(PRODUCE, request)
+                connection.send_without_response(PRODUCE, request)
                 self._unanswered.add(connection)
                 for batch in batches:
-                    self._accumulator.succeeded(batch, -1)
-                self._release()
+                    self._accumulator.on_batch_acknowledged(batch, -1)
+                self._wake_buffer_waiters()
                 return True
-            answer = self._produce(connection, request)
+            answer = self._send_produce_request(connection, request)
         except Exception as cause:
-            error = cause if isinstance(cause, LogeionError) else _unexpected(f"a Produce to broker {node}", cause)
+            error = (
+                cause
+                if isinstance(cause, LogeionError)
+                else _log_and_wrap_unexpected(f"a Produce to broker {node}", cause)
+            )
             for batch in batches:
-                self._settle_failure(batch, error)
-            self._release()
+                self._on_batch_failed(batch, error)
+            self._wake_buffer_waiters()
             return True
-        self._settle_after(answer, node, batches)
+        self._track_in_flight_request(answer, node, batches)
         return True
 
-    def _produce(self, connection: Connection, request: ProduceRequest) -> asyncio.Future[Struct]:
+    def _send_produce_request(self, connection: Connection, request: ProduceRequest) -> asyncio.Future[Struct]:
         return connection.send(PRODUCE, request, timeout_s=self._request_timeout_s)
 
-    def _request(self, batches: list[OutgoingBatch]) -> ProduceRequest:
+    def _build_produce_request(self, batches: list[OutgoingBatch]) -> ProduceRequest:
         topics: dict[str, list[PartitionProduceData]] = {}
         for batch in batches:
-            data = PartitionProduceData(index=batch.partition, records=self._accumulator.bytes_of(batch))
+            data = PartitionProduceData(index=batch.partition, records=self._accumulator.serialize_batch(batch))
             topics.setdefault(batch.topic, []).append(data)
         return ProduceRequest(
             acks=self._acks,
@@ -445,49 +457,51 @@ class Sender:
             topic_data=[TopicProduceData(name=name, partition_data=data) for name, data in topics.items()],
         )
 
-    def _settle_after(self, answer: asyncio.Future[Any], node: int, batches: list[OutgoingBatch]) -> None:
+    def _track_in_flight_request(self, answer: asyncio.Future[Any], node: int, batches: list[OutgoingBatch]) -> None:
         """Counts a request as in flight until ``answer`` is done. A task would cost two more turns of the loop."""
         self._busy[node] = self._busy.get(node, 0) + 1
         self._requests.add(answer)
-        answer.add_done_callback(partial(self._answered, node, batches))
+        answer.add_done_callback(partial(self._on_produce_response, node, batches))
         if self.ended:
             answer.cancel()
 
-    def _answered(self, node: int, batches: list[OutgoingBatch], answer: asyncio.Future[Any]) -> None:
+    def _on_produce_response(self, node: int, batches: list[OutgoingBatch], answer: asyncio.Future[Any]) -> None:
         self._requests.discard(answer)
         try:
-            self._settle(node, batches, answer)
+            self._handle_request_result(node, batches, answer)
         except BaseException as cause:
-            self._stop(cause)
+            self._stop_with_error(cause)
             raise
 
-    def _settle(self, node: int, batches: list[OutgoingBatch], answer: asyncio.Future[ProduceResponse | None]) -> None:
+    def _handle_request_result(
+        self, node: int, batches: list[OutgoingBatch], answer: asyncio.Future[ProduceResponse | None]
+    ) -> None:
         try:
-            response = answer.result()  # None from ``_settle_large``
-            if response is not None and (large := self._settle_answer(batches, response)):
-                self._settle_after(self._loop.create_task(self._settle_large(large)), node, large)
+            response = answer.result()  # None from ``_split_oversized_batches``
+            if response is not None and (large := self._apply_produce_response(batches, response)):
+                self._track_in_flight_request(self._loop.create_task(self._split_oversized_batches(large)), node, large)
         except LogeionError as error:
             for batch in batches:
-                self._settle_failure(batch, error)
+                self._on_batch_failed(batch, error)
         except asyncio.CancelledError:
             closed = ClosedError(f"{self.ended} before this record was acknowledged")
             left = [batch for batch in batches if batch.in_flight]
             self._dropped += sum(len(batch.entries) for batch in left)
             for batch in left:
                 self._dropped_topics.add(batch.topic)
-                self._settle_failure(batch, closed)
+                self._on_batch_failed(batch, closed)
         except Exception as cause:
-            defect = _unexpected(f"the answer of broker {node}", cause)
+            defect = _log_and_wrap_unexpected(f"the answer of broker {node}", cause)
             for batch in batches:
                 if batch.in_flight:
-                    self._settle_failure(batch, defect)
+                    self._on_batch_failed(batch, defect)
         finally:
             self._busy[node] -= 1
-            self._release()
+            self._wake_buffer_waiters()
             if self._refresh_wanted or self._awaited or not self._accumulator.empty:
                 self.wake.set()
 
-    def _settle_answer(self, batches: list[OutgoingBatch], response: ProduceResponse) -> list[OutgoingBatch]:
+    def _apply_produce_response(self, batches: list[OutgoingBatch], response: ProduceResponse) -> list[OutgoingBatch]:
         """Settles batches by the answer. Returns those that are too large, whose topics' limits must be looked up."""
         answers = {
             (topic.name, partition.index): partition
@@ -498,7 +512,7 @@ class Sender:
         for batch in batches:
             entry = answers.get((batch.topic, batch.partition))
             if entry is None:
-                self._settle_failure(
+                self._on_batch_failed(
                     batch, ConnectionLostError(f"the broker's answer lacks {batch.topic}[{batch.partition}]")
                 )
             elif entry.error_code == MessageTooLargeError.code:
@@ -507,32 +521,32 @@ class Sender:
                 kind = for_code(entry.error_code)
                 message = entry.error_message or (kind.__doc__ or "").strip()
                 error = kind(f"{batch.topic}[{batch.partition}]: {message}")
-                self._settle_failure(batch, self._name_permission(error, batch.topic))
+                self._on_batch_failed(batch, self._add_missing_permission(error, batch.topic))
             else:
-                self._accumulator.succeeded(batch, entry.base_offset, entry.log_append_time_ms)
+                self._accumulator.on_batch_acknowledged(batch, entry.base_offset, entry.log_append_time_ms)
         return large
 
-    def _name_permission(self, error: KafkaError, topic: str) -> KafkaError:
-        return name_permission(error, "WRITE", topic=topic)
+    def _add_missing_permission(self, error: KafkaError, topic: str) -> KafkaError:
+        return add_missing_permission(error, "WRITE", topic=topic)
 
-    async def _settle_large(self, batches: list[OutgoingBatch]) -> None:
+    async def _split_oversized_batches(self, batches: list[OutgoingBatch]) -> None:
         """Cuts batches to their topics' limits, which are looked up once. A batch of one record fails."""
-        self._release()
+        self._wake_buffer_waiters()
         for batch in batches:
             topic, size = batch.topic, batch.encoded.size if batch.encoded is not None else 0
             limit = self._limits.get(topic, size)
             if limit is not None and size <= limit:
-                limit = self._limits[topic] = await limit_of(self._cluster, topic)
+                limit = self._limits[topic] = await fetch_max_message_bytes(self._cluster, topic)
                 if limit is not None:
                     self._accumulator.sizes.limits[topic] = limit
-            self._settle_failure(batch, of_one_record(batch, limit))
+            self._on_batch_failed(batch, record_too_large_error(batch, limit))
 
-    def _settle_failure(self, batch: OutgoingBatch, error: LogeionError) -> None:
-        self._accumulator.failed(batch, error, clock.now(), backoff_s(batch.tries))
-        if advise(error).refresh:
+    def _on_batch_failed(self, batch: OutgoingBatch, error: LogeionError) -> None:
+        self._accumulator.retry_or_fail_batch(batch, error, clock.now(), backoff_s(batch.tries))
+        if retry_advice(error).refresh:
             self._refresh_wanted = True
 
-    def _release(self) -> None:
+    def _wake_buffer_waiters(self) -> None:
         if self._room and self._accumulator.used < self._accumulator.buffer_bytes // 2:
             waiting, self._room = self._room, []
             for waiter in waiting:
@@ -540,7 +554,7 @@ class Sender:
                     waiter.set_result(None)
 
 
-def _unexpected(what: str, cause: Exception) -> ClientError:
+def _log_and_wrap_unexpected(what: str, cause: Exception) -> ClientError:
     """The error for an unexpected exception, whose traceback is logged."""
     log.error("%s: %r", what, cause, exc_info=cause)
     error = ClientError(
@@ -551,7 +565,7 @@ def _unexpected(what: str, cause: Exception) -> ClientError:
     return error
 
 
-def unsent(records: int, topics: Iterable[str]) -> str:
+def format_unsent_records(records: int, topics: Iterable[str]) -> str:
     """The words for this many unacknowledged records in a log line."""
     names = sorted(map(repr, topics))
     shown = ", ".join(names[:CAUSES]) + (", …" if names[CAUSES:] else "")

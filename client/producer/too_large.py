@@ -18,7 +18,7 @@ LIMIT = "max.message.bytes"
 ASK_S = 2.0
 
 
-async def limit_of(cluster: Cluster, topic: str) -> int | None:
+async def fetch_max_message_bytes(cluster: Cluster, topic: str) -> int | None:
     """The topic's ``max.message.bytes``; None if the broker does not tell."""
     resource = DescribeConfigsResource(resource_type=TOPIC_RESOURCE, resource_name=topic, configuration_keys=[LIMIT])
     try:
@@ -33,7 +33,7 @@ async def limit_of(cluster: Cluster, topic: str) -> int | None:
     return None
 
 
-def of_one_record(batch: OutgoingBatch, limit: int | None) -> MessageTooLargeError:
+def record_too_large_error(batch: OutgoingBatch, limit: int | None) -> MessageTooLargeError:
     """The error of a batch that has only one record, and so cannot be cut."""
     assert batch.encoded is not None
     size = f"{batch.encoded.size:,} bytes" + (" after compression" if batch.encoded.attributes else "")

@@ -32,40 +32,42 @@ class TransactionAccumulator(Accumulator):
 
     def append(self, *record: Any, **options: Any) -> tuple[OutgoingBatch, int, bool]:
         """Adds a record to the open transaction. Raises TransactionError, BufferFullError."""
-        self.state.check_sending()
+        self.state.check_can_send()
         return super().append(*record, **options)
 
-    def to_add(self) -> list[Slot]:
+    def partitions_to_add(self) -> list[Slot]:
         """The partitions whose batches wait for AddPartitionsToTxn."""
         if self.state.version > 1:
             return []
         added = self.state.added
         return [slot for slot, queue in self._active.items() if (queue.open or queue.waiting) and slot not in added]
 
-    def take(self, slot: Slot, now: float, node: int = -1) -> OutgoingBatch | None:
+    def take_next_batch(self, slot: Slot, now: float, node: int = -1) -> OutgoingBatch | None:
         """The partition's next batch, marked as transactional."""
-        batch = super().take(slot, now, node)
+        batch = super().take_next_batch(slot, now, node)
         if batch is not None and batch.encoded is not None:
             batch.encoded.attributes |= TRANSACTIONAL
             self.state.started = True
         return batch
 
-    def expire(self, now: float, why: Callable[[Slot], LogeionError | None] = lambda _: None) -> list[OutgoingBatch]:
+    def expire_batches(
+        self, now: float, why: Callable[[Slot], LogeionError | None] = lambda _: None
+    ) -> list[OutgoingBatch]:
         """Fails the batches that are too old, and the waiting batches of a failed transaction. Returns both."""
-        expired = super().expire(now, why)
+        expired = super().expire_batches(now, why)
         if self.state.failure is not None:
-            expired += self._doomed()
+            expired += self._batches_to_fail()
             self.fail_all(self.state.failure)
         return expired
 
-    def next_wake(self, now: float) -> float | None:
+    def next_wakeup_time(self, now: float) -> float | None:
         """When a batch next becomes ready or expires; None: never."""
-        return now if self._doomed() else super().next_wake(now)
+        return now if self._batches_to_fail() else super().next_wakeup_time(now)
 
-    def _doomed(self) -> list[OutgoingBatch]:
-        return [] if self.state.failure is None else [batch for batch in self.unsettled() if not batch.in_flight]
+    def _batches_to_fail(self) -> list[OutgoingBatch]:
+        return [] if self.state.failure is None else [batch for batch in self.pending_batches() if not batch.in_flight]
 
-    def _may_number(self, queue: _Queue, batch: OutgoingBatch) -> bool:
+    def _can_assign_sequence(self, queue: _Queue, batch: OutgoingBatch) -> bool:
         state, slot = self.state, (batch.topic, batch.partition)
         if state.failure is not None or (queue.flying and slot not in self._known):
             return False
@@ -73,12 +75,12 @@ class TransactionAccumulator(Accumulator):
             return False  # an expired batch of an aborted transaction is still in flight
         return state.version > 1 or slot in state.added
 
-    def _renumbered(self, queue: _Queue, batch: OutgoingBatch, error: LogeionError) -> bool | None:
-        return queue.has_before(batch) if isinstance(error, OutOfOrderSequenceNumberError) else None
+    def _handle_sequence_error(self, queue: _Queue, batch: OutgoingBatch, error: LogeionError) -> bool | None:
+        return queue.has_earlier_batch(batch) if isinstance(error, OutOfOrderSequenceNumberError) else None
 
-    def _complete(self, batch: OutgoingBatch) -> None:
+    def _complete_batch(self, batch: OutgoingBatch) -> None:
         if batch.error is None:
             self._known.add((batch.topic, batch.partition))
         else:
-            batch.error = self.state.fail(batch.error)
-        super()._complete(batch)
+            batch.error = self.state.record_failure(batch.error)
+        super()._complete_batch(batch)

@@ -51,32 +51,34 @@ class TransactionSource:
         self._chosen: dict[TopicPartition, CommittedOffset] = {}
 
     @property
-    def identity(self) -> GroupIdentity:
+    def group_identity(self) -> GroupIdentity:
         """The consumer's current identity in its group."""
         return GroupIdentity(self._member.group, *self._member.identity[:3])
 
-    def choose(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
+    def record_explicit_offsets(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
         """Notes offsets that the program sends for this group, so that no unchanged offset replaces them."""
         self._chosen.update(offsets)
 
-    def _progress(self) -> dict[Position, int]:
+    def _uncommitted_offsets(self) -> dict[Position, int]:
         """The uncommitted offsets. Progress over markers alone does not replace an offset that the program chose."""
         return {
             position: at
-            for position, at in self._member.uncommitted().items()
-            if position.progress.ahead or not self._is_chosen(position)
+            for position, at in self._member.uncommitted_offsets().items()
+            if position.progress.has_uncommitted_records or not self._has_explicit_offset(position)
         }
 
-    def _is_chosen(self, position: Position) -> bool:
+    def _has_explicit_offset(self, position: Position) -> bool:
         stored = position.progress.stored
         return position.tp in self._chosen or (stored is not None and stored[0] != position.progress.settled)
 
-    def has_moved(self) -> bool:
+    def has_uncommitted_progress(self) -> bool:
         """Whether the consumer has read anything that is not committed."""
         self._finish()
-        return bool(self._progress()) or any(position.progress.ahead for position in self._member.given_up.values())
+        return bool(self._uncommitted_offsets()) or any(
+            position.progress.has_uncommitted_records for position in self._member.given_up.values()
+        )
 
-    def offsets(self) -> Offsets:
+    def collect_offsets_to_commit(self) -> Offsets:
         """The offsets after all records that were handed out, in all of the consumer's partitions.
 
         Unchanged offsets count too. With them the coordinator refuses an expelled member, and makes the next owner of
@@ -86,16 +88,16 @@ class TransactionSource:
         member has joined again, or has no partition left.
         """
         self._finish()
-        self._sent = self._progress()
-        lost = [position for position in self._member.given_up.values() if position.progress.ahead]
-        if self.identity.generation < 0:
+        self._sent = self._uncommitted_offsets()
+        lost = [position for position in self._member.given_up.values() if position.progress.has_uncommitted_records]
+        if self.group_identity.generation < 0:
             lost += self._reader.positions
         if lost:
             names = ", ".join(f"{position.tp.topic}[{position.tp.partition}]" for position in lost)
             raise IllegalGenerationError(f"a rebalance of group {self._member.group!r} took {names} from the consumer")
         # A transaction may begin before its consumer has joined again, if it then processes the new member's records.
         if self._member.life.losses != self._losses or (
-            self._began_expelled and not any(position.progress.ahead for position in self._sent)
+            self._began_expelled and not any(position.progress.has_uncommitted_records for position in self._sent)
         ):
             raise IllegalGenerationError(
                 f"group {self._member.group!r} has expelled the consumer, which joins again when it reads on"
@@ -104,10 +106,10 @@ class TransactionSource:
             position.tp: CommittedOffset(offset, "", position.epoch_before(offset))
             for position, offset in self._sent.items()
         }
-        return self._member.standing() | self._chosen | moved
+        return self._member.offsets_to_recommit() | self._chosen | moved
 
-    def committed(self) -> None:
-        """Notes that the last ``offsets`` are committed."""
+    def on_offsets_committed(self) -> None:
+        """Notes that the last ``collect_offsets_to_commit`` are committed."""
         for position, offset in self._sent.items():
             position.progress.end_commit(offset)
             if (current := self._reader.at(position.tp)) is not None:  # another one after a seek
@@ -118,5 +120,5 @@ class TransactionSource:
         self._finish()
         self._member.given_up.clear()
         for position in self._reader.positions:
-            if position.progress.ahead and not position.gone:
+            if position.progress.has_uncommitted_records and not position.gone:
                 await self._seek(position.tp, position.progress.settled)

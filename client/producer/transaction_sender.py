@@ -21,7 +21,7 @@ from ..errors import (
 )
 from ..net.cluster import Cluster
 from ..net.connection import Connection
-from ..permissions import name_permission
+from ..permissions import add_missing_permission
 from ..positions import TopicPartition
 from .accumulator import Slot
 from .failures import Failures
@@ -60,24 +60,26 @@ class TransactionSender(Sender):
         self._adding: asyncio.Task[None] | None = None
         self._watching: asyncio.Task[None] | None = None
 
-    async def init(self) -> None:
+    async def init_transactions(self) -> None:
         """Fences earlier producers with this transactional id, and ends their transaction."""
         async with self._turn:
-            self._expect("start", *Phase)
-            await self._init()
+            self._require_phase("start", *Phase)
+            await self._ensure_producer_epoch()
 
     async def begin(self, sources: Sequence[TransactionSource]) -> None:
         """Opens a transaction that will commit the offsets of ``sources``."""
         async with self._turn:
-            self._expect("begin a transaction", Phase.IDLE, Phase.ABORTING)
+            self._require_phase("begin a transaction", Phase.IDLE, Phase.ABORTING)
             try:
                 if self.state.phase is Phase.ABORTING:
                     await self._abort()
-                await self._ask.check_after_pause()
+                await self._ask.check_id_after_idle()
                 self.state.raise_failure()
-                await self._init()
+                await self._ensure_producer_epoch()
             except BaseException as error:
-                await _rewind(sources)  # or the next transaction would commit the offsets of unprocessed records
+                await _rewind_consumers(
+                    sources
+                )  # or the next transaction would commit the offsets of unprocessed records
                 if isinstance(error, TransactionPendingError):
                     raise TransactionFailedError(error.message, "begin the transaction again") from error.__cause__
                 raise
@@ -87,53 +89,53 @@ class TransactionSender(Sender):
     async def send_offsets(self, offsets: Offsets, group: str | GroupIdentity) -> None:
         """Adds a group's offsets to the open transaction."""
         async with self._turn:
-            self._expect("send offsets", Phase.OPEN)
+            self._require_phase("send offsets", Phase.OPEN)
             self.state.raise_failure()
             member = GroupIdentity(group) if isinstance(group, str) else group
             chosen = self._chosen.setdefault(member.group, {})
             for tp, offset in offsets.items():
                 chosen[tp] = offset if isinstance(offset, CommittedOffset) else CommittedOffset(offset)
             for source in self._sources:
-                if source.identity.group == member.group:
-                    source.choose(chosen)
+                if source.group_identity.group == member.group:
+                    source.record_explicit_offsets(chosen)
             try:
                 await self._ask.commit_offsets(offsets, member)
             except LogeionError as error:
-                self.fail(error)
+                self.fail_transaction(error)
             except asyncio.CancelledError:
-                self.fail(ClientError("the sending of offsets was interrupted"))
+                self.fail_transaction(ClientError("the sending of offsets was interrupted"))
                 raise
             self.state.raise_failure()
 
     async def commit(self) -> None:
         """Sends all records and offsets, and commits them. A repeated call continues an interrupted one."""
         async with self._turn:
-            self._expect("commit", Phase.OPEN, Phase.FLUSHING, Phase.COMMITTING)
+            self._require_phase("commit", Phase.OPEN, Phase.FLUSHING, Phase.COMMITTING)
             if self.state.phase is not Phase.COMMITTING:
                 self.state.phase = Phase.FLUSHING
                 self.state.raise_failure()
-                await self._send_all()
+                await self._flush_records_and_offsets()
                 self.state.raise_failure()
                 self.state.phase = Phase.COMMITTING
             try:
-                await self._ask.end(commit=True)
+                await self._ask.end_transaction(commit=True)
             except LogeionError as error:
-                raise self.state.refused("commit_transaction", error) from error
+                raise self.state.on_request_failed("commit_transaction", error) from error
             for group, chosen in self._chosen.items():
-                Member.note_chosen(self._cluster, group, chosen)
+                Member.on_external_commit(self._cluster, group, chosen)
             for source in self._sources:
-                source.committed()
+                source.on_offsets_committed()
             self._sources = ()
             self.state.end()
 
     async def abort(self) -> None:
         """Drops the unsent records, rewinds the consumers, and aborts the transaction if one is open."""
         async with self._turn:
-            self._expect("abort", Phase.IDLE, Phase.OPEN, Phase.FLUSHING, Phase.ABORTING)
+            self._require_phase("abort", Phase.IDLE, Phase.OPEN, Phase.FLUSHING, Phase.ABORTING)
             if self.state.phase is not Phase.IDLE:
                 await self._abort()
 
-    async def abort_after(self, error: BaseException | None) -> None:
+    async def abort_after_error(self, error: BaseException | None) -> None:
         """Aborts after ``error`` has ended the block of a transaction; None: the producer is being closed.
 
         A failure of the abort does not hide the program's own error. The next ``begin`` finishes the abort.
@@ -150,100 +152,102 @@ class TransactionSender(Sender):
             why = str(trouble) or "the coordinator has not answered"
             log.warning("the transaction of producer %r is not aborted yet: %s", self.state.transactional_id, why)
 
-    def fail(self, cause: BaseException) -> None:
+    def fail_transaction(self, cause: BaseException) -> None:
         """Keeps the current transaction from being committed."""
         if self.state.phase is not Phase.IDLE:
-            self.state.fail(cause)
+            self.state.record_failure(cause)
             self.wake.set()
 
-    async def end(self, *, warned: bool) -> None:
+    async def close(self, *, warned: bool) -> None:
         """Aborts an open transaction, so that readers need not wait for its timeout, and stops sending."""
         try:
             is_open = self.state.phase is Phase.OPEN and self.state.failure is None and not self.ended
             if is_open and (self.state.started or self._accumulator.records) and not self.failures.muted:
                 name = self.state.transactional_id
                 log.warning("producer %r was closed before its commit: the transaction's records are aborted", name)
-            await self.abort_after(None)
+            await self.abort_after_error(None)
         finally:
-            await super().end(warned=warned)
+            await super().close(warned=warned)
             self._ask.close()
 
-    def _expect(self, call: str, *phases: Phase) -> None:
+    def _require_phase(self, call: str, *phases: Phase) -> None:
         if self.ended:
             raise ClosedError(self.ended, self.hint)
-        self.state.expect(call, *phases)
+        self.state.require_phase(call, *phases)
 
-    async def _init(self) -> None:
+    async def _ensure_producer_epoch(self) -> None:
         if self.state.needs_epoch:
             try:
-                await self._ask.new_epoch()
+                await self._ask.acquire_new_epoch()
             except LogeionError as error:
-                raise self.state.refused("init_transactions", error) from error
+                raise self.state.on_request_failed("init_transactions", error) from error
         if self._watching is None and not self.ended:
-            self._watching = self._beside(self._ask.watch_owner())
+            self._watching = self._spawn_task(self._ask.watch_for_fencing())
 
-    async def _send_all(self) -> None:
+    async def _flush_records_and_offsets(self) -> None:
         self._flushing += 1  # the records leave while the offsets are sent
         self.wake.set()
         try:
-            if not any(source.has_moved() for source in self._sources):
+            if not any(source.has_uncommitted_progress() for source in self._sources):
                 await self.flush()
                 if not self.state.started:
                     return  # an empty transaction needs no fence, and costs no request
             for source in self._sources:
-                await self._send_offsets_of(source)
+                await self._send_consumer_offsets(source)
             await self.flush()
         except LogeionError as error:
-            self.fail(error)
+            self.fail_transaction(error)
         finally:
             self._flushing -= 1
 
-    async def _send_offsets_of(self, source: TransactionSource) -> None:
-        member = source.identity
+    async def _send_consumer_offsets(self, source: TransactionSource) -> None:
+        member = source.group_identity
         try:
-            await self._ask.commit_offsets(source.offsets(), member)
+            await self._ask.commit_offsets(source.collect_offsets_to_commit(), member)
         except (IllegalGenerationError, StaleMemberEpochError):
-            if source.identity == member:
+            if source.group_identity == member:
                 raise
             # The member has a new generation, and may have kept its partitions.
-            await self._ask.commit_offsets(source.offsets(), source.identity)
+            await self._ask.commit_offsets(source.collect_offsets_to_commit(), source.group_identity)
 
     async def _abort(self) -> None:
         self.state.phase = Phase.ABORTING
-        self.state.abandon()
+        self.state.mark_aborted_by_user()
         self.wake.set()
         sources, self._sources = self._sources, ()
-        await _rewind(sources)
+        await _rewind_consumers(sources)
         if self._adding is not None:
             self._adding.cancel()
         await self.flush()
         try:
-            await self._ask.end(commit=False)
+            await self._ask.end_transaction(commit=False)
         except LogeionError as error:
-            raise self.state.refused("abort_transaction", error) from error
+            raise self.state.on_request_failed("abort_transaction", error) from error
         self.state.end()
 
     # The steps of the sending task that differ from those without transactions
 
-    def _see_to_producer(self) -> None:
-        if (self._adding is None or self._adding.done()) and (slots := self._accumulator.to_add()):
-            self._adding = self._beside(self._add(slots))
+    def _ensure_producer_registered(self) -> None:
+        if (self._adding is None or self._adding.done()) and (slots := self._accumulator.partitions_to_add()):
+            self._adding = self._spawn_task(self._add_partitions(slots))
             self._adding.add_done_callback(lambda _: self.wake.set())
 
-    async def _add(self, slots: list[Slot]) -> None:
+    async def _add_partitions(self, slots: list[Slot]) -> None:
         try:
             await self._ask.add_partitions(slots)
         except LogeionError as error:
-            self.fail(error)
+            self.fail_transaction(error)
 
-    def _name_permission(self, error: KafkaError, topic: str) -> KafkaError:
-        return name_permission(error, "WRITE", topic=topic, transactional_id=self.state.transactional_id)
+    def _add_missing_permission(self, error: KafkaError, topic: str) -> KafkaError:
+        return add_missing_permission(error, "WRITE", topic=topic, transactional_id=self.state.transactional_id)
 
-    def _produce(self, connection: Connection, request: ProduceRequest) -> asyncio.Future[Struct]:
+    def _send_produce_request(self, connection: Connection, request: ProduceRequest) -> asyncio.Future[Struct]:
         request.transactional_id = self.state.transactional_id
-        return connection.send(PRODUCE, request, timeout_s=self._request_timeout_s, newest=self._ask.newest(PRODUCE))
+        return connection.send(
+            PRODUCE, request, timeout_s=self._request_timeout_s, newest=self._ask.max_api_version(PRODUCE)
+        )
 
 
-async def _rewind(sources: Sequence[TransactionSource]) -> None:
+async def _rewind_consumers(sources: Sequence[TransactionSource]) -> None:
     for source in sources:
         await source.rewind()

@@ -28,7 +28,7 @@ from ..errors import (
     TransactionStateError,
     said,
 )
-from ..net.retries import advise
+from ..net.retries import retry_advice
 
 # An abort does not help after these errors. INVALID_PRODUCER_EPOCH from a partition is not among them: only the
 # coordinator knows whether the transaction has timed out or the producer is fenced. Nor is
@@ -82,7 +82,7 @@ class TransactionState:
         self.failure: TransactionError | None = None
         self.known: WeakSet[BaseException] = WeakSet()  # the failures that the program has got, or has asked for
 
-    def expect(self, call: str, *phases: Phase) -> None:
+    def require_phase(self, call: str, *phases: Phase) -> None:
         """Raises TransactionFatalError after a fatal error, and TransactionStateError in any other phase."""
         if isinstance(self.failure, TransactionFatalError):
             self.raise_failure()
@@ -90,10 +90,10 @@ class TransactionState:
             reason, hint = self.phase.value
             raise TransactionStateError(f"producer {self.transactional_id!r} cannot {call}: {reason}", hint)
 
-    def check_sending(self, number: int | None = None) -> None:
+    def check_can_send(self, number: int | None = None) -> None:
         """Raises a TransactionError unless a record can join the transaction. ``number``: only that transaction."""
         if self.phase is not Phase.OPEN or self.failure is not None:
-            self.expect("send", Phase.OPEN)
+            self.require_phase("send", Phase.OPEN)
             self.raise_failure()
         if number is not None and number != self.number:
             raise TransactionStateError("the record's transaction has ended", "await each send inside its transaction")
@@ -116,30 +116,32 @@ class TransactionState:
         if not isinstance(self.failure, TransactionFatalError):
             self.failure = None
 
-    def fail(self, cause: BaseException) -> TransactionError:
+    def record_failure(self, cause: BaseException) -> TransactionError:
         """Notes that a part of the transaction has failed. Returns the first such error, or a fatal one."""
         if isinstance(cause, FATAL):
-            return self._give_up(cause)
+            return self._record_fatal_error(cause)
         if self.failure is None:
             hint = "abort the transaction (`with` does that), and repeat its work in a new one"
-            self.failure = self._error(TransactionFailedError, "the transaction has failed", cause, hint)
+            self.failure = self._make_error(TransactionFailedError, "the transaction has failed", cause, hint)
         return self.failure
 
-    def abandon(self) -> None:
+    def mark_aborted_by_user(self) -> None:
         """Notes that the program aborts the transaction. It need not be told that the unsent records fail."""
         if self.failure is None and self.phase is not Phase.IDLE:
-            self.known.add(self.fail(ClientError("the program has aborted it")))
+            self.known.add(self.record_failure(ClientError("the program has aborted it")))
 
-    def refused(self, call: str, cause: LogeionError) -> TransactionError:
+    def on_request_failed(self, call: str, cause: LogeionError) -> TransactionError:
         """The error of ``call``, whose InitProducerId or EndTxn has ended with ``cause``."""
-        if advise(cause).retry:
-            return self._error(TransactionPendingError, f"{call}() has no result yet", cause, f"call {call}() again")
+        if retry_advice(cause).retry:
+            return self._make_error(
+                TransactionPendingError, f"{call}() has no result yet", cause, f"call {call}() again"
+            )
         if self.phase is Phase.COMMITTING and isinstance(cause, InvalidTxnStateError | TransactionAbortableError):
             self.phase = Phase.FLUSHING  # surely not committed, so an abort is allowed again
-            return self.fail(cause)
-        return self._give_up(cause)
+            return self.record_failure(cause)
+        return self._record_fatal_error(cause)
 
-    def _give_up(self, cause: BaseException) -> TransactionError:
+    def _record_fatal_error(self, cause: BaseException) -> TransactionError:
         hint = "close this producer, and create a new one"
         if isinstance(cause, ProducerFencedError | InvalidProducerEpochError):
             hint = FENCED
@@ -147,10 +149,10 @@ class TransactionState:
             hint = EXPIRED
         elif isinstance(cause, KafkaError) and cause.hint:
             hint = f"close this producer; {cause.hint}"
-        self.failure = self._error(TransactionFatalError, "no more transactions are possible", cause, hint)
+        self.failure = self._make_error(TransactionFatalError, "no more transactions are possible", cause, hint)
         return self.failure
 
-    def _error(self, kind: type[TransactionError], what: str, cause: BaseException, hint: str) -> TransactionError:
+    def _make_error(self, kind: type[TransactionError], what: str, cause: BaseException, hint: str) -> TransactionError:
         error = kind(f"producer {self.transactional_id!r}: {what}: {said(cause)}", hint)
         error.__cause__ = cause
         return error

@@ -30,7 +30,7 @@ class Turn:
         """Whether all earlier sends have placed their records, or have failed."""
         return next(iter(self._line)) is self
 
-    async def wait(self) -> None:
+    async def wait_until_first(self) -> None:
         """Returns when this send is the first. The deadlines of the earlier sends limit the wait."""
         while not self.is_first:
             self._waiter = asyncio.get_running_loop().create_future()
@@ -42,9 +42,9 @@ class Turn:
         if not self._line:
             del self._lines[self._topic]
         elif was_first:
-            self._wake(2 * self.woken)
+            self._wake_next_waiters(2 * self.woken)
 
-    def _wake(self, most: int) -> None:
+    def _wake_next_waiters(self, most: int) -> None:
         """One at a time would let the line grow under load. All at once would wake most in vain at a full buffer."""
         waiting = []
         for turn in islice(self._line, most):

@@ -19,9 +19,9 @@ from .. import clock
 from ..admin.admin import Admin
 from ..admin.queues import Backlog
 from ..consumer.consumer import list_offsets
-from ..errors import refusal
+from ..errors import error_from_code
 from ..net.cluster import Cluster
-from ..permissions import name_permission
+from ..permissions import add_missing_permission
 from ..positions import TopicPartition
 from .locks import Lock
 from .machine import ROUND_MS
@@ -45,28 +45,28 @@ class Ending:
         # Nobody may fetch during a check: the backlog would count that job as taken, and the stop would release it.
         self._turn = asyncio.Lock()
 
-    async def take(self, until: float | None) -> Lock | None:
-        """As ``Worker.take``."""
+    async def take_job(self, until: float | None) -> Lock | None:
+        """As ``Worker.take_job``."""
         try:
             async with clock.timeout_at(until if self._turn.locked() else None):
                 await self._turn.acquire()
         except TimeoutError:
             return None
         try:
-            return await self._take(math.inf if until is None else until)
+            return await self._take_job_or_stop(math.inf if until is None else until)
         finally:
             self._turn.release()
 
-    async def _take(self, until: float) -> Lock | None:
+    async def _take_job_or_stop(self, until: float) -> Lock | None:
         worker = self._worker
         if self._ends is None:
-            self._ends = await self._find_ends()
+            self._ends = await self._fetch_end_offsets()
         while not worker.stopped:
             if self._passed:
-                await self._check(self._ends)
+                await self._stop_if_drained(self._ends)
             if worker.joined:
                 self._check_at = min(self._check_at, clock.now() + CHECK_S)
-            if (lock := await worker.take(min(until, clock.now() + CHECK_S))) is not None:
+            if (lock := await worker.take_job(min(until, clock.now() + CHECK_S))) is not None:
                 if lock.first < self._ends.get(lock.source.tp, 0):
                     self._passed.discard(lock.source.tp)
                     self._open.add(lock)
@@ -75,12 +75,12 @@ class Ending:
                 else:
                     self._passed.add(lock.source.tp)
                 return lock
-            await self._check(self._ends)
+            await self._stop_if_drained(self._ends)
             if clock.now() >= until:
                 break
         return None
 
-    async def _check(self, ends: dict[TopicPartition, int]) -> None:
+    async def _stop_if_drained(self, ends: dict[TopicPartition, int]) -> None:
         if clock.now() < self._check_at or self._worker.stopped or self._worker.machine.expects_jobs:
             return
         # A running job may come back for a retry. But a program may keep jobs outside a ``with`` until its loop ends.
@@ -89,7 +89,7 @@ class Ending:
         self._passed -= {lock.source.tp for lock in self._open if lock.outcome == ACK_RELEASE or lock.error}
         self._open = {lock for lock in self._open if not lock.settled}
         # The backlog does not count the jobs in and behind an open transaction.
-        latest, stable = await self._find_ends(), await self._find_ends(committed=True)
+        latest, stable = await self._fetch_end_offsets(), await self._fetch_end_offsets(committed=True)
         backlogs = await Admin(self._cluster).queue_backlog(self._group) if ends else {}
         self._check_at = clock.now() + CHECK_S
         for tp, first_end in ends.items():
@@ -104,13 +104,15 @@ class Ending:
             log.warning("queue %r: jobs that wait for a retry are left for the next run: %d", self._group, delayed)
         self._worker.stop()
 
-    async def _find_ends(self, *, committed: bool = False) -> dict[TopicPartition, int]:
+    async def _fetch_end_offsets(self, *, committed: bool = False) -> dict[TopicPartition, int]:
         ends: dict[TopicPartition, int] = {}
         for topic in self._topics:
-            ends |= await self._cluster.retrying(partial(self._ends_of, topic, committed), what=f"the end of {topic!r}")
+            ends |= await self._cluster.retrying(
+                partial(self._fetch_topic_end_offsets, topic, committed), what=f"the end of {topic!r}"
+            )
         return ends
 
-    async def _ends_of(self, topic: str, committed: bool) -> dict[TopicPartition, int]:
+    async def _fetch_topic_end_offsets(self, topic: str, committed: bool) -> dict[TopicPartition, int]:
         led: dict[int, list[int]] = {}
         partitions = 0
         with suppress(UnknownTopicOrPartitionError):  # the worker warns of it
@@ -122,6 +124,8 @@ class Ending:
             rows = await list_offsets(self._cluster, node, {topic: numbers}, LATEST, isolation=int(committed))
             for tp, row in rows.items():
                 if row.error_code:
-                    raise name_permission(refusal(row.error_code, f"{topic}[{tp.partition}]"), "READ", topic=topic)
+                    raise add_missing_permission(
+                        error_from_code(row.error_code, f"{topic}[{tp.partition}]"), "READ", topic=topic
+                    )
                 ends[tp] = row.offset
         return ends

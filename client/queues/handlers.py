@@ -29,7 +29,7 @@ def check_handler(handler: Callable[..., object], *, may_await: bool) -> None:
         raise ConfigError("an async handler needs the queue of logeion.aio")
 
 
-def check_done(result: object) -> None:
+def check_handler_result(result: object) -> None:
     """Raises ConfigError if the handler has returned its work undone. That job must not be accepted."""
     if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise _NotRunError(
@@ -39,7 +39,7 @@ def check_done(result: object) -> None:
 
 
 @contextlib.contextmanager
-def attempt(group: str, job: Job[Any, Any], clean_up: Callable[[bool], None]) -> Iterator[None]:
+def guard_job_attempt(group: str, job: Job[Any, Any], clean_up: Callable[[bool], None]) -> Iterator[None]:
     """Like ``with job:``, but the handler's exception is logged instead of raised. ``clean_up`` learns of a failure."""
     try:
         with job:

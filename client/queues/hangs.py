@@ -16,7 +16,7 @@ def report_hangs(machine: WorkerMachine, group: str, closed: threading.Event) ->
     """Reports the oldest hanging job until ``closed`` is set. The job's end withdraws the report."""
     reports: dict[str, instance.Progress] = {}
     while not closed.wait(LOOK_S):
-        lock, is_stuck = machine.find_hang(clock.now())
+        lock, is_stuck = machine.find_hanging_job(clock.now())
         limits: dict[str, float] = {}
         if lock is not None:
             text = f"queue {group}: attempt {lock.delivery_count} of {lock} runs past job_timeout_ms"

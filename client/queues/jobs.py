@@ -12,13 +12,13 @@ from logeion.wire.reasons import Reason
 from .. import clock, telemetry
 from ..arguments import checks_arguments
 from ..errors import ClientError
-from ..forks import not_picklable, of_the_parent
+from ..forks import not_picklable_error, used_after_fork_error
 from ..net.cluster import Cluster
 from ..topics import Record
 from .locks import Lock
 from .machine import DONE
 from .member import log
-from .reasons import reason_of
+from .reasons import acknowledgement_reason
 from .worker import Worker
 
 K = TypeVar("K")
@@ -51,17 +51,17 @@ class Receipt:
     def __await__(self) -> Generator[Any, None, None]:
         if self._home.run is not None:
             raise ClientError("a receipt of the blocking client cannot be awaited", "call receipt.result()")
-        return self._confirmed().__await__()
+        return self._wait_for_confirmation().__await__()
 
     @checks_arguments
     def result(self, timeout: float | None = None) -> None:
         """Waits for the broker's answer. Raises LockLostError, and TimeoutError after ``timeout`` seconds."""
         if self._home.run is None:
             raise ClientError("result() would block the event loop", "await the receipt")
-        self._home.run(self._confirmed(), timeout)
+        self._home.run(self._wait_for_confirmation(), timeout)
 
-    async def _confirmed(self) -> None:
-        await self._home.worker.confirmed(self._lock)
+    async def _wait_for_confirmation(self) -> None:
+        await self._home.worker.wait_for_confirmation(self._lock)
         if self._lock.error is not None:
             raise self._lock.error
 
@@ -109,7 +109,7 @@ class Job(Generic[K, V]):
         return f"Job({self._lock}, delivery {self.delivery_count})"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        raise TypeError(f"{not_picklable()}. Pass job.record or job.value, and end the job in this process")
+        raise TypeError(f"{not_picklable_error()}. Pass job.record or job.value, and end the job in this process")
 
     @property
     def lost(self) -> bool:
@@ -118,7 +118,7 @@ class Job(Generic[K, V]):
 
     def accept(self) -> Receipt:
         """Marks the job as done: the queue does not deliver it again."""
-        return self._end(ACK_ACCEPT)
+        return self._acknowledge(ACK_ACCEPT)
 
     @checks_arguments
     def release(self, reason: str | BaseException | None = None) -> Receipt:
@@ -126,7 +126,7 @@ class Job(Generic[K, V]):
 
         A dead letter has the job's last ``reason``, as after ``reject``. ``with job:`` gives its exception as that.
         """
-        return self._end(ACK_RELEASE, reason_of(reason))
+        return self._acknowledge(ACK_RELEASE, acknowledgement_reason(reason))
 
     @checks_arguments
     def reject(self, reason: str | BaseException | None = None) -> Receipt:
@@ -135,7 +135,7 @@ class Job(Generic[K, V]):
         The letter has the class of a ``reason`` that is an exception. If it copies the record, it also has the first
         1,024 bytes of the reason's text. Apache Kafka drops the reason.
         """
-        return self._end(ACK_REJECT, reason_of(reason))
+        return self._acknowledge(ACK_REJECT, acknowledgement_reason(reason))
 
     def __enter__(self) -> Job[K, V]:
         self._lock.entered = True
@@ -148,7 +148,7 @@ class Job(Generic[K, V]):
             self._failure = telemetry.error_type(error)
         self._end_span()
         if not self._ended and not self._home.cluster.elsewhere:
-            self._end(ACK_ACCEPT if kind is None else ACK_RELEASE, reason_of(error))
+            self._acknowledge(ACK_ACCEPT if kind is None else ACK_RELEASE, acknowledgement_reason(error))
 
     async def __aenter__(self) -> Job[K, V]:
         return self.__enter__()
@@ -156,32 +156,32 @@ class Job(Generic[K, V]):
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
         self.__exit__(kind, error, traceback)
 
-    def _end(self, outcome: int, reason: Reason | None = None) -> Receipt:
+    def _acknowledge(self, outcome: int, reason: Reason | None = None) -> Receipt:
         home = self._home
         if home.cluster.elsewhere:
-            raise of_the_parent()
+            raise used_after_fork_error()
         # Of several threads only one sets the outcome. A signal handler could not wait for a lock here.
         if (earlier := self._ended.setdefault("outcome", outcome)) != outcome:
             raise ClientError(f"{self._lock}: the job is already {DONE[earlier]}", "end each job once")
         if not self._lock.entered:
             self._end_span()
         try:
-            home.worker.report(partial(self._report, outcome, reason, clock.now()))
+            home.worker.queue_call_threadsafe(partial(self._report_outcome, outcome, reason, clock.now()))
         except RuntimeError:
             log.warning("%s: a job is not %s, and may run again: its event loop has ended", self._lock, DONE[outcome])
         return Receipt(home, self._lock)
 
-    def _report(self, outcome: int, reason: Reason | None, ended_at: float) -> None:
+    def _report_outcome(self, outcome: int, reason: Reason | None, ended_at: float) -> None:
         if self._lock.running_since is not None:
-            self._count(outcome, ended_at - self._lock.running_since)
-            self._home.worker.machine.end(self._lock, outcome, ended_at, reason)
+            self._record_metrics(outcome, ended_at - self._lock.running_since)
+            self._home.worker.machine.end_job(self._lock, outcome, ended_at, reason)
 
     def _end_span(self) -> None:
         if self._span is not None and not self._home.cluster.elsewhere:
             outcome = self._ended.get("outcome", ACK_ACCEPT)
             self._span.end(self._failure or (None if outcome == ACK_ACCEPT else DONE[outcome]))
 
-    def _count(self, outcome: int, took_s: float) -> None:
+    def _record_metrics(self, outcome: int, took_s: float) -> None:
         group = self._home.group
         telemetry.JOBS.add(1, group, self.topic, DONE[outcome])
         telemetry.HANDLER_TIME.add(took_s, group)

@@ -12,7 +12,7 @@ from logeion.wire.apis import ACK_GAP, ACK_RELEASE, ShareFetchPartitionData
 from logeion.wire.batch import BatchHeader, iter_headers, verify_crc
 from logeion.wire.errors import LogeionError
 from logeion.wire.reasons import Reason
-from logeion.wire.records import Record, batch_records
+from logeion.wire.records import Record, decode_batch_records
 
 from ..answers import prepare_decoder
 from ..errors import LockLostError
@@ -79,17 +79,17 @@ class LockReader:
         records: list[Record] = []
         readable_end, trouble = 0, None
         try:
-            for header, batch in _batches(cast(bytes, data.records or b"")):
+            for header, batch in _iter_batches(cast(bytes, data.records or b"")):
                 index = bisect_left(ranges, header.base_offset, key=attrgetter("last_offset"))
                 if not header.is_control and index < len(ranges) and ranges[index].first_offset < header.next_offset:
-                    records += self._records(source, header, batch)
+                    records += self._decode_batch_cached(source, header, batch)
                 readable_end = header.next_offset
         except LogeionError as error:
             error.args = (f"{source.topic}[{source.partition}]: {error}; the records are released",)
             trouble = error
         locks: list[Lock] = []
 
-        def without_records(first: int, end: int, outcome: int) -> None:
+        def add_lock_without_records(first: int, end: int, outcome: int) -> None:
             if first < end:
                 locks.append(Lock(node, source, first, end - 1, outcome=outcome))
 
@@ -97,27 +97,27 @@ class LockReader:
             offset, end = acquired.first_offset, acquired.last_offset + 1
             low, high = (bisect_left(records, bound, key=attrgetter("offset")) for bound in (offset, end))
             for record in records[low:high]:
-                without_records(offset, record.offset, ACK_GAP)
+                add_lock_without_records(offset, record.offset, ACK_GAP)
                 # A handler may change its headers, and a retry comes from the same kept batch.
                 own = Record(record.offset, record.timestamp, record.key, record.value, list(record.headers))
                 locks.append(Lock(node, source, record.offset, record.offset, own, acquired.delivery_count))
                 offset = record.offset + 1
-            without_records(offset, min(end, readable_end), ACK_GAP)
-            without_records(max(offset, readable_end), end, ACK_RELEASE)
+            add_lock_without_records(offset, min(end, readable_end), ACK_GAP)
+            add_lock_without_records(max(offset, readable_end), end, ACK_RELEASE)
         return locks, trouble
 
-    def _records(self, source: QueuePartition, header: BatchHeader, batch: memoryview) -> list[Record]:
+    def _decode_batch_cached(self, source: QueuePartition, header: BatchHeader, batch: memoryview) -> list[Record]:
         kept = self._kept.pop(source, None)
         if kept is None or kept[0] != header:
             verify_crc(batch, header)
             prepare_decoder(header.size)
-            kept = header, batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
+            kept = header, decode_batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
         self._kept[source] = kept
         if len(self._kept) > BATCHES_KEPT:
             del self._kept[next(iter(self._kept))]
         return kept[1]
 
 
-def _batches(data: bytes) -> Iterator[tuple[BatchHeader, memoryview]]:
+def _iter_batches(data: bytes) -> Iterator[tuple[BatchHeader, memoryview]]:
     view = memoryview(data)
     return ((header, view[at : at + header.size]) for at, header in iter_headers(view))

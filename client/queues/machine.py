@@ -15,10 +15,10 @@ from logeion.wire import apis
 from logeion.wire.errors import InvalidRecordStateError, KafkaError, LogeionError
 from logeion.wire.reasons import Reason
 
-from ..errors import LockLostError, refusal, said
+from ..errors import LockLostError, error_from_code, said
 from ..net.backoff import Troubles
-from ..net.retries import advise
-from ..permissions import name_permission
+from ..net.retries import retry_advice
+from ..permissions import add_missing_permission
 from .locks import Lock, LockReader, QueuePartition
 from .running import RunningJobs
 from .session import BrokerSession, Flight
@@ -77,12 +77,12 @@ class WorkerMachine:
         self._asked_until = math.inf
         self.error: LogeionError | None = None  # to be raised to the program, once
 
-    def news(self) -> News:
+    def drain_events(self) -> News:
         """What has happened since the last call."""
         news, self._news = self._news, News()
         return news
 
-    def lead(self, leaders: Mapping[QueuePartition, int]) -> None:
+    def set_partition_leaders(self, leaders: Mapping[QueuePartition, int]) -> None:
         """Sets the assigned partitions that have a leader."""
         for session in self._sessions.values():
             session.wanted = set()
@@ -94,31 +94,31 @@ class WorkerMachine:
     # The program's side
 
     @property
-    def running(self) -> int:
+    def running_count(self) -> int:
         """The number of jobs that the program has, and that count towards ``max_jobs``."""
-        return self._waiting.running
+        return self._waiting.running_count
 
-    def find_hang(self, now: float) -> tuple[Lock | None, bool]:
+    def find_hanging_job(self, now: float) -> tuple[Lock | None, bool]:
         """For any thread: the oldest job that hangs, and whether such jobs keep the worker from running others."""
         is_blocked = any(now > session.renew_at + OVERDUE_S for session in self._sessions.copy().values())
-        hanging = [lock for lock in self._running.past_timeout(now) if is_blocked or lock.error is not None]
+        hanging = [lock for lock in self._running.jobs_past_timeout(now) if is_blocked or lock.error is not None]
         if not hanging:
             return None, False
-        takes_jobs = self.askers > 0 and self.running < self.max_jobs
+        takes_jobs = self.askers > 0 and self.running_count < self.max_jobs
         return hanging[0], is_blocked or (len(hanging) == len(self._running) and not takes_jobs)
 
-    def ask(self, until: float) -> None:
-        """Notes that the program waits for a job until this time, or until ``stop_asking``."""
+    def add_job_waiter(self, until: float) -> None:
+        """Notes that the program waits for a job until this time, or until ``remove_job_waiter``."""
         self._asked_until = max(self._asked_until, until) if self.askers else until
         self.askers += 1
         self.end_burst()
 
-    def stop_asking(self, now: float) -> None:
-        """Notes the end of one ``ask``."""
+    def remove_job_waiter(self, now: float) -> None:
+        """Notes the end of one ``add_job_waiter``."""
         self.askers -= 1
         self._active_at = now
 
-    def fetching(self, now: float) -> bool:
+    def is_fetching(self, now: float) -> bool:
         """Whether the answer to a fetch is expected soon."""
         flights = (session.flight for session in self._sessions.values())
         return any(
@@ -132,47 +132,51 @@ class WorkerMachine:
         requests = (session.flight.request for session in self._sessions.values() if session.flight)
         return bool(self._waiting) or any(isinstance(request, apis.ShareFetchRequest) for request in requests)
 
-    def take(self, now: float) -> Lock | None:
+    def take_job(self, now: float) -> Lock | None:
         """The lock of the next job, if a job is there and the program may have it."""
-        if (lock := self._waiting.take()) is not None:
+        if (lock := self._waiting.take_job()) is not None:
             lock.running_since = self._active_at = now
             self._running.add(lock, now)
         return lock
 
     def begin_burst(self, now: float) -> None:
-        """Allows ``take_in_burst`` for a moment, if jobs wait. Outcomes are sent together at the burst's end."""
-        if not self.askers and self._waiting.next_is_new():
+        """Allows ``take_job_in_burst`` for a moment, if jobs wait. Outcomes are sent together at the burst's end."""
+        if not self.askers and self._waiting.next_is_first_attempt():
             self._burst_until = min(now + BURST_S, *(session.renew_at for session in self._sessions.values()))
 
     def in_burst(self, now: float) -> bool:
-        """Whether a burst goes on. Then ``wake_at`` is its end at the latest."""
+        """Whether a burst goes on. Then ``next_wakeup_time`` is its end at the latest."""
         return now < self._burst_until
 
-    def take_in_burst(self, now: float) -> Lock | None:
-        """``take`` for any thread. None: the program must ``ask``."""
+    def take_job_in_burst(self, now: float) -> Lock | None:
+        """``take_job`` for any thread. None: the program must ``add_job_waiter``."""
         # A retried job may be one that kills its process, so the outcomes before it must not wait.
-        return self.take(now) if self.in_burst(now) and self.error is None and self._waiting.next_is_new() else None
+        return (
+            self.take_job(now)
+            if self.in_burst(now) and self.error is None and self._waiting.next_is_first_attempt()
+            else None
+        )
 
     def end_burst(self) -> None:
-        """Lets the outcomes leave with the next ``requests``."""
+        """Lets the outcomes leave with the next ``build_due_requests``."""
         self._burst_until = -math.inf
 
-    def end(self, lock: Lock, outcome: int, now: float, reason: Reason | None = None) -> None:
+    def end_job(self, lock: Lock, outcome: int, now: float, reason: Reason | None = None) -> None:
         """Takes the program's outcome of a running job."""
         lock.running_since, self._active_at = None, now
         if self._running.remove(lock):
-            self._waiting.ended()
+            self._waiting.on_job_ended()
         if lock.error is None:
             lock.outcome = self._sessions[lock.node].unsent[lock] = outcome
             lock.reason = reason
         else:
-            self._fail(lock, outcome)
+            self._fail_acknowledgement(lock, outcome)
 
-    def give_back(self, lock: Lock) -> None:
+    def release_undelivered_job(self, lock: Lock) -> None:
         """Releases a job that was taken, but has not reached the program."""
         lock.running_since = None
         if self._running.remove(lock):
-            self._waiting.ended()
+            self._waiting.on_job_ended()
         if lock.error is None:
             self._release_unstarted(lock)
 
@@ -180,21 +184,21 @@ class WorkerMachine:
         lock.unstarted = True
         lock.outcome = self._sessions[lock.node].unsent[lock] = apis.ACK_RELEASE
 
-    def unattended(self) -> Lock | None:
+    def find_forgotten_job(self) -> Lock | None:
         """A running job outside any ``with``, if the worker is full. The program may have forgotten to end that job."""
         locks = (lock for session in self._sessions.values() for lock in session.locks.values())
         found = (lock for lock in locks if lock.running_since is not None and not lock.entered)
-        return next(found, None) if self.running >= self.max_jobs else None
+        return next(found, None) if self.running_count >= self.max_jobs else None
 
     def stop(self) -> None:
         """Fetches no more jobs, and releases those that were fetched ahead."""
         self._stopped = True
         self.end_burst()
-        for lock in self._waiting.withdraw_all():
+        for lock in self._waiting.remove_all():
             self._release_unstarted(lock)
 
     def close(self) -> None:
-        """From now on ``requests`` only sends the remaining acknowledgements, and closes the sessions."""
+        """From now on ``build_due_requests`` only sends the remaining acknowledgements, and closes the sessions."""
         self.stop()
         self._closing = True
 
@@ -203,36 +207,36 @@ class WorkerMachine:
         """Whether no broker has a session of this worker."""
         return not any(session.is_open or session.flight for session in self._sessions.values())
 
-    def abandon(self) -> None:
+    def abandon_sessions(self) -> None:
         """Gives up the sessions that could not be closed in time."""
         for session in self._sessions.values():
             self._end_session(session, "the queue was closed before the broker answered")
 
     # The brokers' side
 
-    def requests(self, now: float) -> list[Flight]:
+    def build_due_requests(self, now: float) -> list[Flight]:
         """The requests to send now."""
         flights = []
         for session in self._sessions.values():
             if now >= session.renew_at:
-                self._lose_unrenewed(session, now)
-                self._renew(session, now)
+                self._drop_expired_locks(session, now)
+                self._renew_locks(session, now)
         if now >= self._running.check_at:
-            self._free_overdue_places(now)
-        if (fetch := self._fetch(now)) is not None:
+            self._free_overdue_job_slots(now)
+        if (fetch := self._build_fetch_if_needed(now)) is not None:
             flights.append(fetch)
         for session in self._sessions.values():
             if session.flight is not None:
                 continue
             if session.unsent:
                 if now >= session.acknowledge_from and not self.in_burst(now):
-                    flights.append(session.acknowledge(now))
+                    flights.append(session.build_acknowledge_request(now))
             elif self._closing and session.is_open:
-                flights.append(session.acknowledge(now, close=True))
+                flights.append(session.build_acknowledge_request(now, close=True))
         return flights
 
-    def wake_at(self, now: float) -> float:
-        """When ``requests`` may have something new, if nothing else happens until then."""
+    def next_wakeup_time(self, now: float) -> float:
+        """When ``build_due_requests`` may have something new, if nothing else happens until then."""
         times = [self._burst_until, math.inf if self._closing else self._running.check_at]
         for session in self._sessions.values():
             times += session.renew_at, session.fetch_from, session.acknowledge_from
@@ -240,16 +244,16 @@ class WorkerMachine:
                 times.append(session.flight.sent_at + OVERDUE_S)
         return min([time for time in times if time > now], default=math.inf)
 
-    def answered(self, flight: Flight, answer: Answer, now: float) -> None:
+    def on_response(self, flight: Flight, answer: Answer, now: float) -> None:
         """Takes a broker's answer."""
         session = self._sessions[flight.node]
         if answer.error_code:
-            self.failed(flight, self._make_error(answer.error_code, answer.error_message), now)
+            self.on_request_failed(flight, self._make_error(answer.error_code, answer.error_message), now)
             return
         if flight.request.share_session_epoch == apis.CLOSE_SHARE_SESSION:
             self._end_session(session, "the queue was closed while the job ran")
             return
-        session.answered()
+        session.on_response()
         if answer.acquisition_lock_timeout_ms > 0:
             session.lock_s = answer.acquisition_lock_timeout_ms / 1000
         entries = {
@@ -264,20 +268,20 @@ class WorkerMachine:
                 code, message = (0, None) if entry is None else (entry.error_code, entry.error_message)
             if source in flight.acknowledged:
                 error = self._make_error(code, message, source) if code else None
-                self._acknowledged(session, flight.acknowledged[source], error, now)
+                self._on_acknowledge_response(session, flight.acknowledged[source], error, now)
             if isinstance(entry, apis.ShareFetchPartitionData):
-                self._fetched(session, source, entry, now)
+                self._on_partition_fetched(session, source, entry, now)
 
-    def failed(self, flight: Flight, error: LogeionError, now: float) -> None:
+    def on_request_failed(self, flight: Flight, error: LogeionError, now: float) -> None:
         """Takes the error of a whole request. The session ends, so that both sides agree on its locks."""
         session = self._sessions[flight.node]
-        self._lose_unrenewed(session, now)
+        self._drop_expired_locks(session, now)
         self._end_session(session, said(error))
-        self._pause(session, error, now)
+        self._back_off_fetching(session, error, now)
 
-    def _fetch(self, now: float) -> Flight | None:
+    def _build_fetch_if_needed(self, now: float) -> Flight | None:
         room = self._waiting.room
-        if self._stopped or not self.askers or self._waiting or room <= 0 or self.fetching(now):
+        if self._stopped or not self.askers or self._waiting or room <= 0 or self.is_fetching(now):
             return None
         if isinstance(self.error, LockLostError):
             return None  # that error may end the program, which would cost the next job an attempt
@@ -291,22 +295,22 @@ class WorkerMachine:
                     wait_ms = 0  # another broker may have jobs
                 self._sessions[session.node] = self._sessions.pop(session.node)
                 left_ms = max(self._asked_until - now, 0.0) * 1000
-                wait_ms = math.ceil(min(wait_ms, BUSY_WAIT_MS if self.running else ROUND_MS, left_ms))
-                return session.fetch(room, self._max_bytes, wait_ms, now)
+                wait_ms = math.ceil(min(wait_ms, BUSY_WAIT_MS if self.running_count else ROUND_MS, left_ms))
+                return session.build_fetch_request(room, self._max_bytes, wait_ms, now)
         return None
 
     def _make_error(self, code: int, message: str | None, source: QueuePartition | None = None) -> KafkaError:
         where = f"{source.topic}[{source.partition}] of " if source else ""
-        error = refusal(code, f"{where}group {self._group!r}", message)
+        error = error_from_code(code, f"{where}group {self._group!r}", message)
         if "the WRITE permission" in str(error):  # the broker names the dead-letter topic
             return error
-        return name_permission(error, "READ", topic=source.topic if source else "", group=self._group)
+        return add_missing_permission(error, "READ", topic=source.topic if source else "", group=self._group)
 
-    def _fetched(
+    def _on_partition_fetched(
         self, session: BrokerSession, source: QueuePartition, entry: apis.ShareFetchPartitionData, now: float
     ) -> None:
         if entry.error_code:
-            self._pause(session, self._make_error(entry.error_code, entry.error_message, source), now)
+            self._back_off_fetching(session, self._make_error(entry.error_code, entry.error_message, source), now)
         if not entry.acquired_records:
             return
         self._empty_fetches = 0
@@ -314,7 +318,7 @@ class WorkerMachine:
         self.error = trouble or self.error
         for lock in locks:
             if (earlier := session.locks.get((source, lock.first))) is not None:
-                self._lose(session, earlier, "the broker has handed the job out again")
+                self._mark_lock_lost(session, earlier, "the broker has handed the job out again")
             session.locks[source, lock.first], lock.renewed_at = lock, now
             if lock.outcome is not None:
                 session.unsent[lock] = lock.outcome
@@ -322,22 +326,22 @@ class WorkerMachine:
                 self._release_unstarted(lock)
             else:
                 self._waiting.add(lock)
-        session.renew_at = min(session.renew_at, _next_renewal(session, now))
+        session.renew_at = min(session.renew_at, _next_renewal_time(session, now))
 
-    def _acknowledged(
+    def _on_acknowledge_response(
         self, session: BrokerSession, sent: dict[Lock, int], error: KafkaError | None, now: float
     ) -> None:
         if error is not None and error.retriable and not error.refreshes_metadata:
-            session.acknowledge_from = now + self._troubles.wait_s((session.node, error.code), now)
+            session.acknowledge_from = now + self._troubles.retry_delay_s((session.node, error.code), now)
             session.fetch_from = max(session.fetch_from, session.acknowledge_from)
         for lock, kind in sent.items():
             if error is None:
                 if kind != apis.ACK_RENEW:
                     lock.settled = True
-                    session.drop(lock)
+                    session.drop_lock(lock)
             elif error.refreshes_metadata:
                 self._news.refresh = True
-                self._lose(session, lock, said(error))
+                self._mark_lock_lost(session, lock, said(error))
             elif error.retriable or len(sent) > 1:
                 lock.alone |= not error.retriable
                 session.unsent.setdefault(lock, kind)
@@ -348,15 +352,15 @@ class WorkerMachine:
             else:
                 has_ended = isinstance(error, InvalidRecordStateError)
                 hint = f"if the job keeps the GIL or blocks the event loop, raise {LOCK_DURATION}" if has_ended else ""
-                self._lose(session, lock, said(error), hint)
+                self._mark_lock_lost(session, lock, said(error), hint)
 
-    def _renew(self, session: BrokerSession, now: float) -> None:
-        session.renew_at = _next_renewal(session, now) if session.locks else math.inf
-        left = not self.running and not self.askers and now - self._active_at >= LEFT_S
+    def _renew_locks(self, session: BrokerSession, now: float) -> None:
+        session.renew_at = _next_renewal_time(session, now) if session.locks else math.inf
+        left = not self.running_count and not self.askers and now - self._active_at >= LEFT_S
         for lock in session.locks.values():
             if lock.outcome is not None:
                 continue
-            if left and self._waiting.withdraw(lock):
+            if left and self._waiting.remove(lock):
                 self._release_unstarted(lock)
                 self._news.warnings.append(f"{lock}: released, because no job was asked for in {LEFT_S:g} s")
             elif lock.running_since is not None and now - lock.running_since >= self._job_timeout_s:
@@ -364,20 +368,20 @@ class WorkerMachine:
                 lock.error, lock.reason = LockLostError(f"{lock}: {reason}"), Reason(text=reason)
                 lock.outcome = session.unsent[lock] = apis.ACK_RELEASE
                 self._news.warnings.append(lock.error.message)
-                self._running.check_soon()
+                self._running.schedule_overdue_check()
             elif lock.renewable:
                 session.unsent[lock], lock.renewed_at = apis.ACK_RENEW, now
 
-    def _free_overdue_places(self, now: float) -> None:
-        for _ in range(count := self._running.free_places(now)):
-            self._waiting.ended()
-        if count and self._running.is_at_limit:
+    def _free_overdue_job_slots(self, now: float) -> None:
+        for _ in range(count := self._running.free_overdue_slots(now)):
+            self._waiting.on_job_ended()
+        if count and self._running.is_at_overdue_limit:
             self._news.warnings.append(
                 f"{self._running.overdue_max} jobs still run past job_timeout_ms, so further ones count towards "
                 "max_jobs. Give the handler's calls a timeout, and restart the worker"
             )
 
-    def _lose_unrenewed(self, session: BrokerSession, now: float) -> None:
+    def _drop_expired_locks(self, session: BrokerSession, now: float) -> None:
         """Gives up the locks whose time has run out while the client's loop stood still."""
         if not 0 < session.lock_s / 2 < now - session.renew_at:
             return
@@ -392,7 +396,7 @@ class WorkerMachine:
             )
             longer = f"{LOCK_DURATION}={min(math.ceil(2 * silent_s) * 1000, LOCK_MAX_MS)}"
             hint = f"`logeion queue config {shlex.quote(self._group)} --set {longer}`, or move that call to a process"
-            self._lose(session, lock, reason, hint)
+            self._mark_lock_lost(session, lock, reason, hint)
             has_run = lock.running_since is not None or (lock.outcome is not None and not lock.unstarted)
             if lock.error is not None and has_run:
                 self._news.errors.append(lock.error)
@@ -401,35 +405,35 @@ class WorkerMachine:
                 if lock.delivery_count > 1 and lock.renewed_at >= self._first_stall_at:
                     self.error = lock.error
 
-    def _pause(self, session: BrokerSession, error: LogeionError, now: float) -> None:
-        advice = advise(error)
+    def _back_off_fetching(self, session: BrokerSession, error: LogeionError, now: float) -> None:
+        advice = retry_advice(error)
         self._news.refresh |= advice.refresh
         if advice.retry:
-            session.fetch_from = now + self._troubles.wait_s(session.node, now)
+            session.fetch_from = now + self._troubles.retry_delay_s(session.node, now)
         else:
             session.fetch_from, self.error = now + QUIET_S, error
 
     def _end_session(self, session: BrokerSession, reason: str) -> None:
         self._news.disconnect.append(session.node)
-        for lock in session.end():
-            self._lose(session, lock, reason)
+        for lock in session.reset_and_drop_locks():
+            self._mark_lock_lost(session, lock, reason)
 
-    def _lose(self, session: BrokerSession, lock: Lock, reason: str, hint: str = "") -> None:
+    def _mark_lock_lost(self, session: BrokerSession, lock: Lock, reason: str, hint: str = "") -> None:
         self.end_burst()
-        session.drop(lock)
+        session.drop_lock(lock)
         if lock.error is not None or lock.record is None or lock.unstarted:
             return
         lock.error = LockLostError(f"{lock}: the job's lock is lost: {reason}", hint)
-        self._running.check_soon()
+        self._running.schedule_overdue_check()
         if lock.outcome is not None:
-            self._fail(lock, lock.outcome)
+            self._fail_acknowledgement(lock, lock.outcome)
         elif lock.running_since is None:
-            self._waiting.withdraw(lock)
+            self._waiting.remove(lock)
 
-    def _fail(self, lock: Lock, outcome: int) -> None:
+    def _fail_acknowledgement(self, lock: Lock, outcome: int) -> None:
         lock.settled = True
         self._news.warnings.append(f"a job may not be {DONE[outcome]}, and may run again: {lock.error}")
 
 
-def _next_renewal(session: BrokerSession, now: float) -> float:
+def _next_renewal_time(session: BrokerSession, now: float) -> float:
     return now + min(max(session.lock_s / RENEWALS_PER_LOCK, WAIT_MIN_MS / 1000), RENEWAL_MAX_S)

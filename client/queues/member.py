@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from logeion.wire import apis, errors
 
-from ..admin.queues import needs_queues
+from ..admin.queues import explain_unsupported_queues
 from ..net.cluster import Cluster
 from ..net.coordinators import GROUP, Coordinator
 from ..net.retries import backoff_s
@@ -38,15 +38,17 @@ class ShareMember:
         self._empty_beats = 0
         self.assigned: dict[str, list[int]] = {}
 
-    async def beat(self) -> float:
+    async def send_heartbeat(self) -> float:
         """Sends one heartbeat. Returns the seconds until the next one. Raises LogeionError."""
         request = apis.ShareGroupHeartbeatRequest(self._group, self.member_id, self._epoch)
         # With the topics in it, a heartbeat gets the whole assignment, even if an earlier answer was lost.
         request.subscribed_topic_names = self._topics
         self._may_have_joined = True
         try:
-            with needs_queues():
-                answer: apis.ShareGroupHeartbeatResponse = await self._coordinator.ask(SHARE_GROUP_HEARTBEAT, request)
+            with explain_unsupported_queues():
+                answer: apis.ShareGroupHeartbeatResponse = await self._coordinator.send_request(
+                    SHARE_GROUP_HEARTBEAT, request
+                )
         except (errors.FencedMemberEpochError, errors.UnknownMemberIdError):
             self._epoch = JOIN
             return backoff_s(1)
@@ -65,20 +67,20 @@ class ShareMember:
             return backoff_s(self._empty_beats)
         return max(answer.heartbeat_interval_ms / 1000, backoff_s(1))
 
-    def leaders(self) -> tuple[dict[QueuePartition, int], bool]:
+    def assigned_leaders(self) -> tuple[dict[QueuePartition, int], bool]:
         """The leaders of the assigned partitions, as far as the metadata has them, and whether it has all."""
         metadata, found = self._cluster.metadata, {}
         for name in self._topics:
             info = metadata.topics.get(name)
             for partition in self.assigned.get(info.topic_id, ()) if info is not None else ():
                 with contextlib.suppress(errors.KafkaError):
-                    node, _, topic_id = metadata.leading(name, partition)
+                    node, _, topic_id = metadata.leader_epoch_and_topic_id(name, partition)
                     found[QueuePartition(topic_id, partition, name)] = node
         return found, len(found) == sum(map(len, self.assigned.values()))
 
     async def leave(self) -> None:
         """Leaves the group. Raises LogeionError."""
         if self._may_have_joined and self._coordinator.node >= 0:
-            await self._coordinator.ask(
+            await self._coordinator.send_request(
                 SHARE_GROUP_HEARTBEAT, apis.ShareGroupHeartbeatRequest(self._group, self.member_id, LEAVE)
             )

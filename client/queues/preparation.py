@@ -26,7 +26,7 @@ async def start_at_earliest(cluster: Cluster, group: str) -> None:
         if not await setup.is_new():
             return
     try:
-        await setup.add({AUTO_OFFSET_RESET: "earliest"})
+        await setup.add_missing_settings({AUTO_OFFSET_RESET: "earliest"})
     except _DENIED as error:
         log.warning(
             "this client may not set where the new queue %r begins (%s). By default a queue skips the jobs that "
@@ -36,10 +36,10 @@ async def start_at_earliest(cluster: Cluster, group: str) -> None:
         )
 
 
-async def make_safe(cluster: Cluster, group: str) -> None:
+async def apply_safe_settings(cluster: Cluster, group: str) -> None:
     """Carries out ``safe=True``. A worker that may not do so takes no job. Raises LogeionError."""
     try:
-        await QueueSetup(cluster, group).make_safe()
+        await QueueSetup(cluster, group).apply_safe_defaults()
     except _DENIED as error:
         raise errors.ConfigError(
             f"safe=True: this client may not set up queue {group!r} ({said(error)}). Run `logeion queue setup "
@@ -53,11 +53,11 @@ async def warn_if_jobs_are_dropped(cluster: Cluster, group: str) -> None:
     with contextlib.suppress(errors.LogeionError):
         settings = await Admin(cluster).queue_configs(group)
         if not any(setting.name == DEAD_LETTER_TOPIC and setting.value for setting in settings):
-            _warn_once(cluster.metadata.cluster_id, group)
+            _warn_once_of_dropped_jobs(cluster.metadata.cluster_id, group)
 
 
 @functools.lru_cache(maxsize=1024)
-def _warn_once(cluster_id: str | None, group: str) -> None:
+def _warn_once_of_dropped_jobs(cluster_id: str | None, group: str) -> None:
     log.warning(
         "queue %r drops a job that is rejected or fails in all attempts, because it has no dead-letter topic. "
         "Pass safe=True to client.queue, or run `logeion queue setup %s`. safe=False turns this warning off",

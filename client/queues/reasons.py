@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from logeion.wire.reasons import Reason, bounded
+from logeion.wire.reasons import Reason, make_bounded_reason
 
 
-def reason_of(cause: object) -> Reason | None:
+def acknowledgement_reason(cause: object) -> Reason | None:
     """Never raises, because the job must end in any case."""
     if cause is None:
         return None
@@ -17,4 +17,4 @@ def reason_of(cause: object) -> Reason | None:
         text = str(cause)
     except Exception:
         text = ""
-    return bounded(name, text)
+    return make_bounded_reason(name, text)

@@ -14,11 +14,11 @@ OVERDUE_MAX = 100
 
 
 class RunningJobs:
-    """Any thread may call ``add``, ``len`` and ``past_timeout``. Only the client's loop calls the other methods."""
+    """Any thread may call ``add``, ``len`` and ``jobs_past_timeout``. Only the client's loop calls the other methods."""
 
     def __init__(self, max_jobs: int, timeout_s: float) -> None:
         self.overdue_max: int = max(OVERDUE_MAX, max_jobs)
-        self.check_at: float = math.inf  # when to call ``free_places``
+        self.check_at: float = math.inf  # when to call ``free_overdue_slots``
         self._timeout_s = timeout_s
         self._deadlines: dict[Lock, float] = {}
         self._without_place: set[Lock] = set()
@@ -27,7 +27,7 @@ class RunningJobs:
         return len(self._deadlines)
 
     @property
-    def is_at_limit(self) -> bool:
+    def is_at_overdue_limit(self) -> bool:
         """Whether further overdue jobs keep their places."""
         return len(self._without_place) >= self.overdue_max
 
@@ -41,18 +41,18 @@ class RunningJobs:
         if lock not in self._without_place:
             return True
         self._without_place.remove(lock)
-        self.check_soon()
+        self.schedule_overdue_check()
         return False
 
-    def check_soon(self) -> None:
+    def schedule_overdue_check(self) -> None:
         """Call this when a job may have lost its lock."""
         self.check_at = -math.inf
 
-    def past_timeout(self, now: float) -> list[Lock]:
+    def jobs_past_timeout(self, now: float) -> list[Lock]:
         """The jobs that have run past their timeout, the oldest first."""
         return [lock for lock, deadline in self._deadlines.copy().items() if deadline <= now]
 
-    def free_places(self, now: float) -> int:
+    def free_overdue_slots(self, now: float) -> int:
         """Takes the places of overdue jobs away, and returns their number."""
         before, self.check_at = len(self._without_place), math.inf
         for lock, deadline in self._deadlines.copy().items():
@@ -60,6 +60,6 @@ class RunningJobs:
                 continue
             if now < deadline:
                 self.check_at = min(self.check_at, deadline)
-            elif not self.is_at_limit:
+            elif not self.is_at_overdue_limit:
                 self._without_place.add(lock)
         return len(self._without_place) - before

@@ -59,9 +59,9 @@ class BrokerSession:
             for lock, kind in self.unsent.items()
         )
 
-    def fetch(self, records: int, max_bytes: int, wait_ms: int, now: float) -> Flight:
+    def build_fetch_request(self, records: int, max_bytes: int, wait_ms: int, now: float) -> Flight:
         """A fetch of at most this number of records, with the unsent acknowledgements."""
-        acknowledged = self._take_unsent()
+        acknowledged = self._pop_unsent_acks()
         forgotten: dict[str, list[int]] = {}
         for source in sorted(self._known - self.wanted):
             forgotten.setdefault(source.topic_id, []).append(source.partition)
@@ -75,51 +75,51 @@ class BrokerSession:
             max_records=records,
             batch_size=records,
             share_acquire_mode=apis.RECORD_LIMIT,
-            topics=_topics(self.wanted, acknowledged),
+            topics=_build_share_topics(self.wanted, acknowledged),
             forgotten_topics_data=[apis.ShareForgottenTopic(*topic) for topic in forgotten.items()],
         )
         self._known = set(self.wanted)
         self.flight = Flight(self.node, request, now, acknowledged, self._known)
         return self.flight
 
-    def acknowledge(self, now: float, *, close: bool = False) -> Flight:
+    def build_acknowledge_request(self, now: float, *, close: bool = False) -> Flight:
         """A request with the unsent acknowledgements. Closing the session releases all other locks."""
-        acknowledged = self._take_unsent()
+        acknowledged = self._pop_unsent_acks()
         request = apis.ShareAcknowledgeRequest(
             self._group,
             self._member_id,
             apis.CLOSE_SHARE_SESSION if close else self.epoch,
             is_renew_ack=any(apis.ACK_RENEW in locks.values() for locks in acknowledged.values()),
-            topics=_topics(acknowledged, acknowledged),
+            topics=_build_share_topics(acknowledged, acknowledged),
         )
         self.flight = Flight(self.node, request, now, acknowledged, set(acknowledged))
         return self.flight
 
-    def answered(self) -> None:
+    def on_response(self) -> None:
         """Notes that the broker has taken the request."""
         self.flight = None
         self.epoch = self.epoch % EPOCH_MAX + 1
 
-    def end(self) -> list[Lock]:
+    def reset_and_drop_locks(self) -> list[Lock]:
         """Notes that the broker has dropped the session. Returns the locks that are lost with it."""
         lost = list(self.locks.values())
         self.epoch, self.flight, self.renew_at = apis.OPEN_SHARE_SESSION, None, math.inf
         self._known, self.locks, self.unsent = set(), {}, {}
         return lost
 
-    def holds(self, lock: Lock) -> bool:
+    def holds_lock(self, lock: Lock) -> bool:
         """Whether this lock is neither ended nor lost."""
         return self.locks.get((lock.source, lock.first)) is lock
 
-    def drop(self, lock: Lock) -> None:
+    def drop_lock(self, lock: Lock) -> None:
         """Forgets a lock that is ended or lost."""
         self.unsent.pop(lock, None)
-        if self.holds(lock):
+        if self.holds_lock(lock):
             del self.locks[lock.source, lock.first]
         if not self.locks:
             self.renew_at = math.inf
 
-    def _take_unsent(self) -> dict[QueuePartition, dict[Lock, int]]:
+    def _pop_unsent_acks(self) -> dict[QueuePartition, dict[Lock, int]]:
         taken: dict[QueuePartition, dict[Lock, int]] = {}
         reasons = 0
         for lock in list(self.unsent):
@@ -132,17 +132,17 @@ class BrokerSession:
         return taken
 
 
-def _topics(
+def _build_share_topics(
     sources: Iterable[QueuePartition], acknowledged: dict[QueuePartition, dict[Lock, int]]
 ) -> list[apis.ShareTopic]:
     topics: dict[str, list[apis.SharePartition]] = {}
     for source in sorted(sources):
-        partition = apis.SharePartition(source.partition, _ranges(acknowledged.get(source, {})))
+        partition = apis.SharePartition(source.partition, _build_ack_batches(acknowledged.get(source, {})))
         topics.setdefault(source.topic_id, []).append(partition)
     return [apis.ShareTopic(*topic) for topic in topics.items()]
 
 
-def _ranges(kinds: dict[Lock, int]) -> list[apis.AcknowledgementBatch]:
+def _build_ack_batches(kinds: dict[Lock, int]) -> list[apis.AcknowledgementBatch]:
     """Ascending ranges. Neighbours with equal acknowledgements share a range."""
     ranges: list[apis.AcknowledgementBatch] = []
     previous: tuple[int, Reason | None, bool] | None = None

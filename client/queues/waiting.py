@@ -8,7 +8,7 @@ from .locks import Lock
 
 
 class WaitingJobs:
-    """Any thread may call ``take`` and ``next_is_new``. Only the client's loop calls the other methods.
+    """Any thread may call ``take_job`` and ``next_is_first_attempt``. Only the client's loop calls the other methods.
 
     There is no mutex: a signal handler could interrupt its holder, and then wait for the loop. Instead a job leaves
     ``_ready`` in one atomic call, so it is either taken or withdrawn.
@@ -24,7 +24,7 @@ class WaitingJobs:
         return len(self._ready) + len(self._surplus)
 
     @property
-    def running(self) -> int:
+    def running_count(self) -> int:
         """The number of jobs that are taken, and have not ended."""
         return self._max_jobs - self.room - len(self._ready)
 
@@ -36,27 +36,27 @@ class WaitingJobs:
         else:
             self._surplus.append(lock)
 
-    def next_is_new(self) -> bool:
-        """Whether ``take`` has a job, and it is that job's first attempt."""
+    def next_is_first_attempt(self) -> bool:
+        """Whether ``take_job`` has a job, and it is that job's first attempt."""
         try:
             return self._ready[0].delivery_count == 1
         except IndexError:
             return False
 
-    def take(self) -> Lock | None:
+    def take_job(self) -> Lock | None:
         """The oldest job, unless ``max_jobs`` jobs run."""
         try:
             return self._ready.popleft()
         except IndexError:
             return None
 
-    def ended(self) -> None:
+    def on_job_ended(self) -> None:
         """Frees the room of one job."""
         self.room += 1
         if self._surplus:
             self.add(self._surplus.popleft())
 
-    def withdraw(self, lock: Lock) -> bool:
+    def remove(self, lock: Lock) -> bool:
         """Removes a job. Returns False if the program has taken it."""
         try:
             self._ready.remove(lock)
@@ -65,12 +65,12 @@ class WaitingJobs:
                 return False
             self._surplus.remove(lock)
         else:
-            self.ended()
+            self.on_job_ended()
         return True
 
-    def withdraw_all(self) -> list[Lock]:
+    def remove_all(self) -> list[Lock]:
         """Removes and returns the jobs that the program has not taken."""
-        ready, surplus = list(iter(self.take, None)), list(self._surplus)
+        ready, surplus = list(iter(self.take_job, None)), list(self._surplus)
         self._surplus.clear()
         self.room += len(ready)
         return ready + surplus

@@ -22,7 +22,7 @@ from ..errors import ClosedError, ConnectionLostError
 from ..net.backoff import Troubles
 from ..net.cluster import Cluster
 from ..net.connection import Connection
-from ..net.retries import advise
+from ..net.retries import retry_advice
 from ..permissions import needs_permission
 from . import preparation
 from .hangs import report_hangs
@@ -39,10 +39,10 @@ CLOSE_S, LEAVE_S = 5.0, 2.0
 
 
 class Worker:
-    """One member of a share group, with its locks. All methods but ``report`` run in the client's event loop."""
+    """One member of a share group, with its locks. All methods but ``queue_call_threadsafe`` run in the client's event loop."""
 
     def __init__(self, cluster: Cluster, group: str, topics: Sequence[str], settings: Mapping[str, Any]) -> None:
-        """``settings`` are already ``checked``. Raises ConfigError."""
+        """``settings`` are already ``validate_settings``. Raises ConfigError."""
         if not group or not isinstance(group, str):
             raise ConfigError(f"group={group!r}: a queue needs the name of its group")
         if not topics:
@@ -85,77 +85,77 @@ class Worker:
         self.joined: bool = False
 
     def start(self) -> None:
-        """Joins the group in the background. ``take`` raises the errors."""
+        """Joins the group in the background. ``take_job`` raises the errors."""
         if self._heartbeats is None:
-            self._heartbeats = self._spawn(self._keep_membership())
+            self._heartbeats = self._spawn(self._heartbeat_loop())
             if instance.name():
                 report = partial(report_hangs, self.machine, self._group, self._closed)
                 threading.Thread(target=report, name="logeion-hangs", daemon=True).start()
 
-    async def take(self, until: float | None) -> Lock | None:
+    async def take_job(self, until: float | None) -> Lock | None:
         """Waits for the lock of the next job; None at the time ``until``, and after ``stop``. Raises LogeionError."""
         machine = self.machine
-        machine.ask(math.inf if until is None else until)
+        machine.add_job_waiter(math.inf if until is None else until)
         try:
             self._step_soon()
             # Acknowledgements and renewals leave even if the program's loop never has to wait.
             await asyncio.sleep(0)
             with contextlib.suppress(TimeoutError):
                 async with clock.timeout_at(until):
-                    return await self._next(lambda: True)
+                    return await self._wait_for_job(lambda: True)
         finally:
-            machine.stop_asking(clock.now())
+            machine.remove_job_waiter(clock.now())
             if machine.askers:
                 self._step_soon()
         # The fetch waits no longer than the program. A job in its answer must not stay here unseen.
-        return await self._next(lambda: not machine.askers and machine.fetching(clock.now()))
+        return await self._wait_for_job(lambda: not machine.askers and machine.is_fetching(clock.now()))
 
-    async def _next(self, may_come: Callable[[], bool]) -> Lock | None:
+    async def _wait_for_job(self, may_come: Callable[[], bool]) -> Lock | None:
         while not self.stopped:
             if self._crash is not None:
                 raise ClosedError(f"the queue has stopped: {self._crash!r}") from self._crash
             if self.machine.error is not None:
                 error, self.machine.error = self.machine.error, None
                 raise error
-            if (lock := self.machine.take(clock.now())) is not None or not may_come():
+            if (lock := self.machine.take_job(clock.now())) is not None or not may_come():
                 return lock
             await self._changed.wait()
         return None
 
-    def report(self, call: Callable[[], None]) -> None:
+    def queue_call_threadsafe(self, call: Callable[[], None]) -> None:
         """Runs ``call`` in the loop, with one wake-up for many calls. Raises RuntimeError if the loop is closed."""
         self._reports.append(call)
         if not self._reports_due or self._loop.is_closed():
             self._reports_due = True
-            self._loop.call_soon_threadsafe(self._reported)
+            self._loop.call_soon_threadsafe(self._on_calls_queued)
 
-    def _reported(self) -> None:
-        self._take_reports()
+    def _on_calls_queued(self) -> None:
+        self._run_queued_calls()
         self._step_soon()
 
-    def _take_reports(self) -> None:
+    def _run_queued_calls(self) -> None:
         self._reports_due = False
         for _ in range(len(self._reports)):
             self._reports.popleft()()
 
-    async def confirmed(self, lock: Lock) -> None:
+    async def wait_for_confirmation(self, lock: Lock) -> None:
         """Waits until the broker has confirmed an ended job's outcome, or never will."""
         if not lock.settled:
             self.machine.end_burst()
             self._step_soon()
-            await self.until(lambda: lock.settled)
+            await self.wait_until(lambda: lock.settled)
 
-    def end(self, lock: Lock, outcome: int, reason: Reason | None = None) -> None:
+    def end_job(self, lock: Lock, outcome: int, reason: Reason | None = None) -> None:
         """Acknowledges a running job in the background."""
-        self.machine.end(lock, outcome, clock.now(), reason)
+        self.machine.end_job(lock, outcome, clock.now(), reason)
         self._step_soon()
 
-    def give_back(self, lock: Lock) -> None:
-        """Releases a job of ``take`` that has not reached the program."""
-        self.machine.give_back(lock)
+    def release_undelivered_job(self, lock: Lock) -> None:
+        """Releases a job of ``take_job`` that has not reached the program."""
+        self.machine.release_undelivered_job(lock)
         self._step_soon()
 
-    async def until(self, condition: Callable[[], bool]) -> None:
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Waits for a condition on the machine or its locks."""
         while not condition():
             await self._changed.wait()
@@ -165,7 +165,7 @@ class Worker:
         if not self.stopped and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._step)  # a signal handler may have interrupted the machine
         self.stopped = True
-        self._wake_program()
+        self._wake_waiters()
 
     async def close(self) -> None:
         """Sends the remaining acknowledgements, releases all other jobs and leaves the group."""
@@ -175,8 +175,8 @@ class Worker:
         self._step_soon()
         with contextlib.suppress(TimeoutError):
             async with clock.timeout(CLOSE_S):
-                await self.until(lambda: self.machine.closed)
-        self.machine.abandon()
+                await self.wait_until(lambda: self.machine.closed)
+        self.machine.abandon_sessions()
         self._abandoned = True
         tasks = list(self._tasks)
         for task in tasks:
@@ -192,19 +192,19 @@ class Worker:
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._crashed(error)
+            self._on_crash(error)
 
-    def _crashed(self, error: BaseException) -> None:
+    def _on_crash(self, error: BaseException) -> None:
         self._crash = error
-        self._wake_program()
+        self._wake_waiters()
 
-    def _wake_program(self) -> None:
+    def _wake_waiters(self) -> None:
         self._changed.set()
         self._changed.clear()
 
@@ -215,11 +215,11 @@ class Worker:
             self._loop.call_soon(self._step)
 
     def _step(self) -> None:
-        self._take_reports()
+        self._run_queued_calls()
         self._step_due, now = False, clock.now()
         if self.stopped:
             self.machine.stop()
-        flights, news = self.machine.requests(now), self.machine.news()
+        flights, news = self.machine.build_due_requests(now), self.machine.drain_events()
         for error in news.errors:
             log.error("queue %r: %s", self._group, error)
         for warning in news.warnings:
@@ -230,17 +230,17 @@ class Worker:
         for flight in flights:
             self._send(flight)
         if news.refresh:
-            self._find_leaders()
-        wake_at = self.machine.wake_at(now)
+            self._start_leader_refresh()
+        wake_at = self.machine.next_wakeup_time(now)
         if self._timer is None or wake_at < self._timer.when or wake_at == math.inf:
             if self._timer is not None:
                 self._timer.cancel()
-            self._timer = None if wake_at == math.inf else clock.Timer(wake_at, self._timer_over)
+            self._timer = None if wake_at == math.inf else clock.Timer(wake_at, self._on_timer)
         if self.machine.in_burst(now):
             self._reports_due = True  # by the timer
-        self._wake_program()
+        self._wake_waiters()
 
-    def _timer_over(self) -> None:
+    def _on_timer(self) -> None:
         self._timer = None
         self._step()
 
@@ -248,7 +248,7 @@ class Worker:
         """No task waits for the answer: ``asyncio.run`` cancels all tasks before the queue can close."""
         # A session must not continue on a new connection: its locks were released with the old one.
         if (connection := self._connections.get(flight.node)) is None:
-            self._spawn(self._connect(flight)).add_done_callback(partial(self._connected, flight))
+            self._spawn(self._connect_and_send(flight)).add_done_callback(partial(self._on_connect_done, flight))
             return
         api_key = SHARE_FETCH if isinstance(flight.request, apis.ShareFetchRequest) else SHARE_ACKNOWLEDGE
         timeout_s = self._cluster.request_timeout_s + ROUND_MS / 1000
@@ -257,57 +257,57 @@ class Worker:
                 raise UnsupportedVersionError(NO_QUEUES)
             answer = connection.send(api_key, flight.request, timeout_s=timeout_s)
         except LogeionError as error:
-            self._failed(flight, error)
+            self._on_request_failed(flight, error)
         else:
-            answer.add_done_callback(partial(self._answered, flight))
+            answer.add_done_callback(partial(self._on_response, flight))
 
-    async def _connect(self, flight: Flight) -> None:
+    async def _connect_and_send(self, flight: Flight) -> None:
         try:
             self._connections[flight.node] = await self._cluster.connection(flight.node, self._purposes[0])
         except LogeionError as error:
-            self._failed(flight, error)
+            self._on_request_failed(flight, error)
         else:
             self._send(flight)
 
-    def _connected(self, flight: Flight, connecting: asyncio.Task[None]) -> None:
+    def _on_connect_done(self, flight: Flight, connecting: asyncio.Task[None]) -> None:
         if connecting.cancelled():
-            self._failed(flight, ConnectionLostError("connecting was cancelled"))
+            self._on_request_failed(flight, ConnectionLostError("connecting was cancelled"))
 
-    def _answered(self, flight: Flight, answer: asyncio.Future[Struct]) -> None:
+    def _on_response(self, flight: Flight, answer: asyncio.Future[Struct]) -> None:
         try:
             body = cast(Answer, answer.result())
             if not self._abandoned:
-                self.machine.answered(flight, body, clock.now())
+                self.machine.on_response(flight, body, clock.now())
                 self._step()
         except LogeionError as error:
-            self._failed(flight, error)
+            self._on_request_failed(flight, error)
         except Exception as error:
-            self._crashed(error)
+            self._on_crash(error)
             raise
 
-    def _failed(self, flight: Flight, error: LogeionError) -> None:
+    def _on_request_failed(self, flight: Flight, error: LogeionError) -> None:
         if not self._abandoned:
-            self.machine.failed(flight, error, clock.now())
+            self.machine.on_request_failed(flight, error, clock.now())
             self._step_soon()
 
-    async def _keep_membership(self) -> None:
+    async def _heartbeat_loop(self) -> None:
         prepared = False
         while True:
             try:
                 if not prepared:
-                    await self._prepare()
+                    await self._prepare_topics_and_group()
                     prepared = True
                 assigned = self._member.assigned
-                wait_s = await self._member.beat()
+                wait_s = await self._member.send_heartbeat()
                 self.joined = True
-                if self._member.assigned != assigned and not self._follow_metadata():
-                    self._find_leaders()
+                if self._member.assigned != assigned and not self._update_partition_leaders():
+                    self._start_leader_refresh()
             except LogeionError as error:
                 wait_s = QUIET_S
-                self._trouble(error)
+                self._report_error(error)
             await clock.sleep(wait_s)
 
-    async def _prepare(self) -> None:
+    async def _prepare_topics_and_group(self) -> None:
         for topic in self._topics:
             try:
                 with needs_permission("READ"):
@@ -318,35 +318,35 @@ class Worker:
         if self._from_earliest:
             await preparation.start_at_earliest(self._cluster, self._group)
         if self._safe:
-            await preparation.make_safe(self._cluster, self._group)
+            await preparation.apply_safe_settings(self._cluster, self._group)
         elif self._safe is None:
             await preparation.warn_if_jobs_are_dropped(self._cluster, self._group)
 
-    def _trouble(self, error: LogeionError) -> None:
-        if advise(error).retry:
+    def _report_error(self, error: LogeionError) -> None:
+        if retry_advice(error).retry:
             log.warning("queue %r: trying again after: %s", self._group, error)
         else:
             self.machine.error = error
-            self._wake_program()
+            self._wake_waiters()
 
-    def _follow_metadata(self) -> bool:
+    def _update_partition_leaders(self) -> bool:
         """Tells the machine the known leaders. Returns whether each assigned partition has one."""
-        leaders, complete = self._member.leaders()
-        self.machine.lead(leaders)
+        leaders, complete = self._member.assigned_leaders()
+        self.machine.set_partition_leaders(leaders)
         self._step_soon()
         return complete
 
-    def _find_leaders(self) -> None:
+    def _start_leader_refresh(self) -> None:
         if not self.stopped and (self._refreshing is None or self._refreshing.done()):
-            self._refreshing = self._spawn(self._refresh())
+            self._refreshing = self._spawn(self._refresh_leaders())
 
-    async def _refresh(self) -> None:
+    async def _refresh_leaders(self) -> None:
         while True:
             try:
                 await self._cluster.refresh(self._topics)
-                if self._follow_metadata():
+                if self._update_partition_leaders():
                     return
             except LogeionError as error:
-                if not advise(error).retry:
-                    self._trouble(error)
-            await clock.sleep(self._troubles.wait_s("leaders", clock.now()))
+                if not retry_advice(error).retry:
+                    self._report_error(error)
+            await clock.sleep(self._troubles.retry_delay_s("leaders", clock.now()))

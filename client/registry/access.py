@@ -16,7 +16,7 @@ from logeion.wire.errors import ConfigError, LogeionError
 from .. import clock
 from ..errors import ClosedError, RegistryUnavailableError, said
 from ..net.cluster import Cluster
-from ..net.retries import advise
+from ..net.retries import retry_advice
 from ..security import STORE_PASSWORDS, TokenProvider, tls_context
 
 # The broker's setting that names the broker's own registry, and how many brokers are asked for it.
@@ -29,17 +29,17 @@ class NoRegistryError(ConfigError):
     """No URL of a registry is given, and the brokers run no registry."""
 
 
-def shown(url: SplitResult) -> str:
+def format_url_without_login(url: SplitResult) -> str:
     """The URL without its user and password."""
     return url._replace(netloc=url.netloc.rpartition("@")[2]).geturl()
 
 
-def _checked_url(text: str) -> SplitResult:
+def _parse_registry_url(text: str) -> SplitResult:
     try:
         url = urlsplit(text)
         if url.scheme in ("http", "https") and url.hostname and url.port != 0 and not (url.query or url.fragment):
             url.hostname.encode("idna")
-            if re.fullmatch(r"[!-~]+", shown(url)):
+            if re.fullmatch(r"[!-~]+", format_url_without_login(url)):
                 return url
     except ValueError:
         pass  # reported below, because the library's own text may show a part of a password
@@ -56,18 +56,18 @@ class Access:
         self._settings = settings = cluster.settings
         given = settings.get("schema_registry_url") or ""
         texts = given if isinstance(given, list | tuple) else str(given).split(",")
-        self._given = [_checked_url(str(text).strip()) for text in texts if str(text).strip()]
+        self._given = [_parse_registry_url(str(text).strip()) for text in texts if str(text).strip()]
         self._tls: ssl.SSLContext | None = None
         if settings.get("basic_auth_user_info") and ":" not in settings["basic_auth_user_info"]:
             raise ConfigError("basic_auth_user_info must be USER:PASSWORD")
 
-    async def urls(self) -> list[SplitResult]:
+    async def discover_urls(self) -> list[SplitResult]:
         """The URLs to try. Raises NoRegistryError, and RegistryUnavailableError if no broker answers."""
         if self._given:
             return list(self._given)
         brokers = list(self._cluster.metadata.brokers)[:BROKERS_ASKED]
-        answers = await asyncio.gather(*map(self._url_of, brokers))
-        if urls := [_checked_url(answer) for answer in answers if answer and isinstance(answer, str)]:
+        answers = await asyncio.gather(*map(self._fetch_url_from_broker, brokers))
+        if urls := [_parse_registry_url(answer) for answer in answers if answer and isinstance(answer, str)]:
             return urls
         if "" in answers:
             raise NoRegistryError(
@@ -76,7 +76,7 @@ class Access:
         cause = next((said(answer) for answer in answers if isinstance(answer, Exception)), "no broker is known")
         raise RegistryUnavailableError(f"the brokers cannot be asked for their schema registry: {cause}")
 
-    async def _url_of(self, broker: int) -> str | Exception:
+    async def _fetch_url_from_broker(self, broker: int) -> str | Exception:
         resource = apis.DescribeConfigsResource(
             resource_type=_BROKER, resource_name=str(broker), configuration_keys=[URL_SETTING]
         )
@@ -88,20 +88,20 @@ class Access:
         except ClosedError:
             raise
         except LogeionError as error:
-            return error if advise(error).retry else ""
+            return error if retry_advice(error).retry else ""
         except TimeoutError:
             return TimeoutError(f"broker {broker} does not answer")
         # Other brokers do not have this setting, or do not show their settings to this user.
         results = cast(apis.DescribeConfigsResponse, answer).results
         return next((each.value or "" for result in results for each in result.configs if each.name == URL_SETTING), "")
 
-    async def tls(self, url: SplitResult) -> ssl.SSLContext | None:
+    async def tls_context_for(self, url: SplitResult) -> ssl.SSLContext | None:
         """The TLS context for this URL. Raises ConfigError."""
         if url.scheme == "https" and self._tls is None:
-            self._tls = await asyncio.to_thread(self._new_tls)  # it reads files
+            self._tls = await asyncio.to_thread(self._new_tls_context)  # it reads files
         return self._tls if url.scheme == "https" else None
 
-    def _new_tls(self) -> ssl.SSLContext:
+    def _new_tls_context(self) -> ssl.SSLContext:
         own = {name: self._settings.get(f"schema_registry_{name}") for name in _TLS_SETTINGS}
         if any(own.values()):
             own |= {name: self._settings.get(f"schema_registry_{name}") for name in STORE_PASSWORDS}
@@ -118,7 +118,7 @@ class Access:
         context.load_default_certs()
         return context
 
-    async def login(self, url: SplitResult) -> dict[str, str]:
+    async def auth_headers(self, url: SplitResult) -> dict[str, str]:
         """The header that logs in at this URL, if there is a login. Raises ConfigError."""
         settings, security = self._settings, self._cluster.security
         user_info, token = settings.get("basic_auth_user_info"), settings.get("bearer_auth_token")
@@ -131,11 +131,11 @@ class Access:
             if to_own or settings.get("basic_auth_credentials_source", "").upper() == "SASL_INHERIT":
                 user_info, token = f"{login.user}:{login.password}", login.tokens
         if token:
-            return {"authorization": f"Bearer {await _token(token)}"}
+            return {"authorization": f"Bearer {await _resolve_token(token)}"}
         return {"authorization": f"Basic {b64encode(user_info.encode()).decode()}"} if user_info else {}
 
 
-async def _token(source: str | TokenProvider) -> str:
+async def _resolve_token(source: str | TokenProvider) -> str:
     token = source if isinstance(source, str) else await asyncio.to_thread(source.token)
     text = await token if inspect.isawaitable(token) else token
     if not isinstance(text, str) or not re.fullmatch(r"[!-~]+", text.strip()):

@@ -9,7 +9,7 @@ from urllib.parse import SplitResult, quote
 
 import msgspec
 
-from logeion.schemas.errors import shortened
+from logeion.schemas.errors import shorten_text
 from logeion.schemas.limits import REFERENCES_MAX
 
 from .. import clock
@@ -17,7 +17,7 @@ from ..codecs import SchemaDefinition
 from ..errors import RegistryError, RegistryUnavailableError
 from ..net.cluster import Cluster
 from ..net.retries import backoff_s
-from .access import Access, shown
+from .access import Access, format_url_without_login
 from .http import request
 
 T = TypeVar("T")
@@ -97,7 +97,7 @@ class Registry:
             async with clock.timeout(self._deadline_s):
                 while True:
                     try:
-                        return await self._attempt(method, path, shape, data)
+                        return await self._try_next_url(method, path, shape, data)
                     except RegistryUnavailableError as error:
                         last = error
                     if self._urls:
@@ -112,19 +112,23 @@ class Registry:
             del self._urls[:1]  # the next call begins with another URL
             raise last from last.__cause__ or cause
 
-    async def _attempt(self, method: str, path: str, shape: type[T], data: bytes) -> T:
-        self._urls = self._urls or await self._access.urls()
+    async def _try_next_url(self, method: str, path: str, shape: type[T], data: bytes) -> T:
+        self._urls = self._urls or await self._access.discover_urls()
         url = self._urls[0]
         try:
-            return await self._ask(url, method, path, shape, data)
+            return await self._send_request(url, method, path, shape, data)
         except RegistryUnavailableError:
             self._urls = [other for other in self._urls if other != url]
             raise
 
-    async def _ask(self, url: SplitResult, method: str, path: str, shape: type[T], data: bytes) -> T:
-        cluster, where = self._cluster, f"the schema registry at {shown(url)}"
-        headers = {"accept": f"{_TYPE}, application/json", "content-type": _TYPE, **await self._access.login(url)}
-        tls = await self._access.tls(url)
+    async def _send_request(self, url: SplitResult, method: str, path: str, shape: type[T], data: bytes) -> T:
+        cluster, where = self._cluster, f"the schema registry at {format_url_without_login(url)}"
+        headers = {
+            "accept": f"{_TYPE}, application/json",
+            "content-type": _TYPE,
+            **await self._access.auth_headers(url),
+        }
+        tls = await self._access.tls_context_for(url)
         try:
             async with clock.timeout(cluster.request_timeout_s):
                 status, body = await request(url, method, path, headers, data, tls, cluster.connect_timeout_s)
@@ -138,24 +142,24 @@ class Registry:
             if 200 <= status < 300:
                 return msgspec.json.decode(body, type=shape)
             refusal = msgspec.json.decode(body, type=_Refusal)
-            text, code, hint = shortened(refusal.message, 4000), refusal.error_code, ""
+            text, code, hint = shorten_text(refusal.message, 4000), refusal.error_code, ""
         except (ValueError, RecursionError):
-            text, code, hint = f"{where} answers {status}: {shortened(body.decode(errors='replace'))}", 0, _CHECK_URL
+            text, code, hint = f"{where} answers {status}: {shorten_text(body.decode(errors='replace'))}", 0, _CHECK_URL
         if status >= 500 or status in (408, 429):
             raise RegistryUnavailableError(f"{where} cannot answer now: {text}" if code else text, "", status, code)
         raise RegistryError(f"{where} refuses: {text}" if code else text, _HINTS.get(status, hint), status, code)
 
-    async def version(self, subject: str, version: int | str = "latest", *, serialized: bool = False) -> Stored:
+    async def fetch_version(self, subject: str, version: int | str = "latest", *, serialized: bool = False) -> Stored:
         """One version of a subject. ``serialized`` asks for Protobuf's descriptor in place of its text."""
         query = "?format=serialized" if serialized else ""
         return await self.call("GET", f"{subject_path(subject)}/versions/{version}{query}", Stored)
 
-    async def schema(self, schema_id: int | str) -> Stored:
+    async def fetch_schema(self, schema_id: int | str) -> Stored:
         """The schema of this id or GUID; for Protobuf its descriptor."""
         kind = "ids" if isinstance(schema_id, int) else "guids"
         return await self.call("GET", f"/schemas/{kind}/{schema_id}?format=serialized", Stored)
 
-    async def source(
+    async def resolve_references(
         self, stored: Stored, known: dict[tuple[str, int], SchemaDefinition | None] | None = None
     ) -> SchemaDefinition:
         """The schema with all that it refers to. ``known`` has the references that were asked for."""
@@ -167,36 +171,36 @@ class Registry:
                 known[place] = None
                 # Old records may need a version that was deleted since.
                 path = f"{subject_path(reference.subject)}/versions/{reference.version}?format=serialized&deleted=true"
-                known[place] = await self.source(await self.call("GET", path, Stored), known)
+                known[place] = await self.resolve_references(await self.call("GET", path, Stored), known)
             if (imported := known.get(place)) is None:
                 raise RegistryError(f"a schema refers to itself, or to more than {REFERENCES_MAX} other schemas")
             imports.append((reference.name, imported))
         return SchemaDefinition(stored.format, stored.text, tuple(imports))
 
-    async def body_of(
+    async def build_schema_body(
         self, source: SchemaDefinition, *, register: bool, known: dict[str, int] | None = None
     ) -> dict[str, Any]:
         """The schema as the registry takes it. Each import is found under its own name, or registered there."""
         known = {} if known is None else known
         for name, imported in source.imports:
             if name not in known:
-                body = await self.body_of(imported, register=register, known=known)
+                body = await self.build_schema_body(imported, register=register, known=known)
                 if register:
                     await self.register(name, body)
-                known[name] = (await self.find(name, body)).version
+                known[name] = (await self.find_version(name, body)).version
         references = [Reference(name, name, known[name]) for name, _ in source.imports]
         return request_body(source.format, source.text, references)
 
     async def register(self, subject: str, body: dict[str, Any]) -> int:
         """Registers a schema, unless the subject has it already. Returns the schema's id."""
-        return with_id(await self.call("POST", f"{subject_path(subject)}/versions", Stored, body)).id
+        return require_valid_id(await self.call("POST", f"{subject_path(subject)}/versions", Stored, body)).id
 
-    async def find(self, subject: str, body: dict[str, Any]) -> Stored:
+    async def find_version(self, subject: str, body: dict[str, Any]) -> Stored:
         """The version of the subject that has this schema."""
-        return with_id(await self.call("POST", subject_path(subject), Stored, body))
+        return require_valid_id(await self.call("POST", subject_path(subject), Stored, body))
 
 
-def with_id(stored: Stored) -> Stored:
+def require_valid_id(stored: Stored) -> Stored:
     """The same answer. Raises RegistryError if a record could not name its id."""
     if not 0 < stored.id < 2**31:
         raise RegistryError("the schema registry's answer has no valid id", _CHECK_URL)

@@ -22,7 +22,7 @@ KEPT_MAX = 1000
 ERROR_KEPT_S = 5.0
 
 
-def keep(cache: dict[K, V], key: K, value: V) -> None:
+def put_with_eviction(cache: dict[K, V], key: K, value: V) -> None:
     """Adds an entry, and drops the oldest one of a full cache."""
     if len(cache) >= KEPT_MAX:
         del cache[next(iter(cache))]
@@ -41,7 +41,7 @@ class Errands:
         self._registry: Registry | None = None
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
 
-    async def run(self, key: Hashable, work: Callable[[Registry], Coroutine[Any, Any, None]]) -> None:
+    async def run_or_join(self, key: Hashable, work: Callable[[Registry], Coroutine[Any, Any, None]]) -> None:
         """Waits for the task of this key, which is ``work`` unless one is under way. Raises what the task raises."""
         self._cluster.check_here()
         if self._registry is None:
@@ -51,21 +51,21 @@ class Errands:
         task = self._tasks.get(key)
         if task is None:
             task = self._tasks[key] = asyncio.create_task(work(self._registry))
-            task.add_done_callback(partial(self._ended, key))
+            task.add_done_callback(partial(self._on_task_done, key))
         if not task.done():
             await asyncio.wait([task])
-        self._drop(key, task)
+        self._remove_task(key, task)
         if task.cancelled():
             raise ClosedError("the client was closed while it waited for the schema registry")
         task.result()
 
-    def _ended(self, key: Hashable, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, key: Hashable, task: asyncio.Task[None]) -> None:
         if task.cancelled() or task.exception() is None:
-            self._drop(key, task)
+            self._remove_task(key, task)
         else:
-            clock.call_later(ERROR_KEPT_S, self._drop, key, task)
+            clock.call_later(ERROR_KEPT_S, self._remove_task, key, task)
 
-    def _drop(self, key: Hashable, task: asyncio.Task[None]) -> None:
+    def _remove_task(self, key: Hashable, task: asyncio.Task[None]) -> None:
         if self._tasks.get(key) is task:
             del self._tasks[key]
 

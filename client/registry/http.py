@@ -9,7 +9,7 @@ from urllib.parse import SplitResult
 
 import h11
 
-from logeion.addresses import canonical
+from logeion.addresses import canonical_host
 
 from .. import clock
 
@@ -30,7 +30,7 @@ async def request(
     http = h11.Connection(h11.CLIENT)
     async with clock.timeout(connect_timeout_s):
         reader, writer = await asyncio.open_connection(
-            host, url.port or (443 if tls else 80), ssl=tls, server_hostname=canonical(host) if tls else None
+            host, url.port or (443 if tls else 80), ssl=tls, server_hostname=canonical_host(host) if tls else None
         )
     try:
         own = {"host": url.netloc.rpartition("@")[2], "connection": "close", "content-length": str(len(body))}

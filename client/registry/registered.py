@@ -12,7 +12,7 @@ from ..codecs import Rewriter, SchemaCodec, SchemaDefinition
 from ..errors import ClientError, RegistryError
 from ..net.cluster import Cluster
 from ..topics import Topic
-from .errands import Errands, keep
+from .errands import Errands, put_with_eviction
 
 if TYPE_CHECKING:
     from .api import Registry, Stored
@@ -39,9 +39,9 @@ class Registered:
 
     def encode(self, topic: Topic[Any, Any], value: Any, key: Any) -> tuple[bytes | None, bytes | None]:
         """(value, key) in Confluent's wire format. Raises what the codec raises, and then UnregisteredError."""
-        return self.framed(topic, *topic.encode(value, key))
+        return self.prefix_schema_ids(topic, *topic.encode(value, key))
 
-    def framed(
+    def prefix_schema_ids(
         self, topic: Topic[Any, Any], value: bytes | None, key: bytes | None
     ) -> tuple[bytes | None, bytes | None]:
         """The result of ``Topic.encode`` with the ids of its schemas. Raises UnregisteredError, ValueError."""
@@ -57,39 +57,47 @@ class Registered:
                 key = frame(key)
         return value, key
 
-    async def register(self, topic: Topic[Any, Any]) -> None:
+    async def register_schemas(self, topic: Topic[Any, Any]) -> None:
         """Gets the ids of the topic's schemas. Raises RegistryError, ConfigError."""
         entries = {(topic.name, part, codec.source, codec.indexes): codec for part, codec in topic.schemas.items()}
         # The entry of one part may be dropped from a full cache while the other part is registered.
         while entry := next((entry for entry in entries if entry not in self._framers), None):
-            await self._errands.run(entry, partial(self._register, entry, entries[entry]))
+            await self._errands.run_or_join(entry, partial(self._register_schema, entry, entries[entry]))
 
-    async def _register(self, entry: Entry, codec: SchemaCodec, registry: Registry) -> None:
-        from logeion.schemas.framing import prefix
+    async def _register_schema(self, entry: Entry, codec: SchemaCodec, registry: Registry) -> None:
+        from logeion.schemas.framing import encode_schema_prefix
 
         subject = f"{entry[0]}-{entry[1]}"
         try:
-            if self._uses_latest and (latest := await _latest(registry, subject)) is not None:
-                schema_id, (rewrite, indexes) = latest.id, await _rewriter(registry, latest, codec)
+            if self._uses_latest and (latest := await _fetch_latest_version(registry, subject)) is not None:
+                schema_id, (rewrite, indexes) = latest.id, await _build_rewriter_to_latest(registry, latest, codec)
             else:
-                schema_id, rewrite, indexes = await self._own_id(registry, subject, codec.source), None, codec.indexes
+                schema_id, rewrite, indexes = (
+                    await self._find_or_register_id(registry, subject, codec.source),
+                    None,
+                    codec.indexes,
+                )
         except RegistryError as error:
             hint = error.hint
             if error.code // 100 == 404 and not self._may_register:
                 hint = "auto_register_schemas is off, so register the class with `logeion schema register`"
                 hint += "" if self._uses_latest else ", or write in the subject's schema with use_latest_version=True"
             raise type(error)(f"subject {subject!r}: {error.message}", hint, error.status, error.code) from None
-        start = prefix(schema_id, indexes)
-        keep(self._framers, entry, start.__add__ if rewrite is None else partial(_rewritten, subject, start, rewrite))
+        start = encode_schema_prefix(schema_id, indexes)
+        put_with_eviction(
+            self._framers,
+            entry,
+            start.__add__ if rewrite is None else partial(_rewrite_and_frame, subject, start, rewrite),
+        )
 
-    async def _own_id(self, registry: Registry, subject: str, source: SchemaDefinition) -> int:
-        body = await registry.body_of(source, register=self._may_register)
+    async def _find_or_register_id(self, registry: Registry, subject: str, source: SchemaDefinition) -> int:
+        body = await registry.build_schema_body(source, register=self._may_register)
         if not self._may_register:
-            return (await registry.find(subject, body)).id
-        if not (change := await unit_change(registry, subject, source)):
+            return (await registry.find_version(subject, body)).id
+        if not (change := await describe_unit_changes(registry, subject, source)):
             return await registry.register(subject, body)
         try:
-            return (await registry.find(subject, body)).id  # a version that the subject has changes nothing
+            return (await registry.find_version(subject, body)).id  # a version that the subject has changes nothing
         except RegistryError as error:
             if error.status != 404:
                 raise
@@ -104,17 +112,17 @@ class Registered:
         self._errands.close()
 
 
-async def unit_change(registry: Registry, subject: str, source: SchemaDefinition) -> str:
+async def describe_unit_changes(registry: Registry, subject: str, source: SchemaDefinition) -> str:
     """Says which scales and units of the subject's newest version a schema changes; empty if none."""
     if source.format != "AVRO":
         return ""
     from ..codecs.avro_units import changed_units
 
     try:
-        latest = await _latest(registry, subject)
+        latest = await _fetch_latest_version(registry, subject)
         if latest is None or latest.format != "AVRO" or latest.text == source.text:
             return ""
-        changes = await asyncio.to_thread(changed_units, await registry.source(latest), source)
+        changes = await asyncio.to_thread(changed_units, await registry.resolve_references(latest), source)
     except (RegistryError, ValueError) as error:
         if isinstance(error, RegistryError) and error.status != 403:
             raise
@@ -124,29 +132,29 @@ async def unit_change(registry: Registry, subject: str, source: SchemaDefinition
     return text if changes else ""
 
 
-async def _latest(registry: Registry, subject: str) -> Stored | None:
+async def _fetch_latest_version(registry: Registry, subject: str) -> Stored | None:
     try:
-        return await registry.version(subject, serialized=True)
+        return await registry.fetch_version(subject, serialized=True)
     except RegistryError as error:
         if error.status != 404:
             raise
         return None
 
 
-async def _rewriter(registry: Registry, latest: Stored, codec: SchemaCodec) -> Rewriter:
-    from .api import with_id
+async def _build_rewriter_to_latest(registry: Registry, latest: Stored, codec: SchemaCodec) -> Rewriter:
+    from .api import require_valid_id
 
-    if with_id(latest).format != codec.source.format:
+    if require_valid_id(latest).format != codec.source.format:
         raise RegistryError(f"its schema is {latest.format}, not {codec.source.format}", "change the Topic's codec")
-    source = await registry.source(latest)
+    source = await registry.resolve_references(latest)
     try:
-        return await asyncio.to_thread(codec.rewriter, source)
+        return await asyncio.to_thread(codec.build_rewriter, source)
     except (ValueError, RecursionError) as cause:
         hint = "change the class, or register it with `logeion schema register`"
         raise RegistryError(f"the class cannot be written in version {latest.version}: {cause}", hint) from cause
 
 
-def _rewritten(subject: str, start: bytes, rewrite: Callable[[bytes], bytes], payload: bytes) -> bytes:
+def _rewrite_and_frame(subject: str, start: bytes, rewrite: Callable[[bytes], bytes], payload: bytes) -> bytes:
     try:
         return start + rewrite(payload)
     except ValueError as cause:

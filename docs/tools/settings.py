@@ -118,7 +118,7 @@ def server_page() -> Iterator[str]:
         "Logeion's. `*` stands for the names that have no row of their own."
     )
     rows = sorted(KAFKA_SETTINGS.items(), key=lambda item: (item[1] is ABSENT, item[0]))
-    yield table(("in Kafka", "in Logeion"), ((code(name), hints.advice(row)) for name, row in rows))
+    yield table(("in Kafka", "in Logeion"), ((code(name), hints.format_advice(row)) for name, row in rows))
 
 
 def client_page() -> Iterator[str]:

@@ -48,7 +48,7 @@ class Build(NamedTuple):
 _loaded: Build | None = None
 
 
-def wanted() -> str:
+def requested_build() -> str:
     """The build that the environment asks for; empty if either will do. Raises BuildError."""
     name = os.environ.get(VARIABLE, "")
     if name not in ("", "compiled", "plain"):
@@ -56,13 +56,13 @@ def wanted() -> str:
     return name
 
 
-def modules(package: Path = PACKAGE) -> list[str]:
+def compiled_module_names(package: Path = PACKAGE) -> list[str]:
     """The names in ``compiled.txt``."""
     lines = (package / "compiled.txt").read_text(encoding="utf-8").splitlines()
     return sorted({line.partition("#")[0].strip() for line in lines} - {""})
 
 
-def sources(package: Path) -> Iterator[Path]:
+def source_files(package: Path) -> Iterator[Path]:
     """All files on which the compiled code can depend."""
     yield package / "compiled.txt"
     # Editors leave lock files and backups whose names begin with a dot.
@@ -71,9 +71,9 @@ def sources(package: Path) -> Iterator[Path]:
         yield from sorted((package / folder).rglob("[!.]*.py"))
 
 
-def fingerprint(package: Path) -> str:
+def source_fingerprint(package: Path) -> str:
     digest, prefix = hashlib.sha256(), len(os.fsencode(package))
-    for path in sources(package):
+    for path in source_files(package):
         digest.update(b"%b\0%b\0" % (os.fsencode(path)[prefix:], path.read_bytes()))
     return digest.hexdigest()
 
@@ -83,12 +83,12 @@ def decoder_fingerprint(package: Path) -> str:
     return hashlib.sha256(package.joinpath(*DECODER.split(".")[1:]).with_suffix(".py").read_bytes()).hexdigest()
 
 
-def file_of(module: str, package: Path = PACKAGE) -> Path:
+def extension_path(module: str, package: Path = PACKAGE) -> Path:
     """The extension module of this name."""
     return package / FOLDER / (module.removeprefix(f"logeion.{FOLDER}.") + SUFFIX)
 
 
-def flaw(package: Path = PACKAGE) -> str:
+def incompatibility_reason(package: Path = PACKAGE) -> str:
     """Why the compiled files do not fit these sources or this Python. Empty if they fit."""
     try:
         record: dict[str, str] = json.loads((package / FOLDER / RECORD).read_bytes())
@@ -96,23 +96,23 @@ def flaw(package: Path = PACKAGE) -> str:
         return "nothing has been compiled"
     if record.get("suffix") != SUFFIX:
         return "the compiled code is for another Python or processor"
-    if record.get("sources") != fingerprint(package):
+    if record.get("sources") != source_fingerprint(package):
         return "the source has changed since it was compiled"
-    missing = [module for module in modules(package) if not file_of(module, package).exists()]
+    missing = [module for module in compiled_module_names(package) if not extension_path(module, package).exists()]
     return f"the compiled module {missing[0]} is missing" if missing else ""
 
 
-def available(name: str = "") -> Build:
+def choose_build(name: str = "") -> Build:
     """The build of a node that starts now. ``name`` overrides the environment. Raises BuildError."""
-    name = name or wanted()
+    name = name or requested_build()
     if name == "plain":
         return Build("plain", f"{VARIABLE}=plain")
-    if reason := flaw():
-        return plain(name, reason)
+    if reason := incompatibility_reason():
+        return fall_back_to_plain(name, reason)
     try:
         importlib.import_module(LIBRARY)
     except ImportError as error:
-        return plain(name, f"the compiled code cannot be loaded: {error}")
+        return fall_back_to_plain(name, f"the compiled code cannot be loaded: {error}")
     return Build("compiled")
 
 
@@ -120,11 +120,13 @@ def load(name: str = "") -> Build:
     """Chooses the build of this process and of its forks. Only the first call counts. Raises BuildError."""
     global _loaded
     if _loaded is None:
-        build = available(name)
+        build = choose_build(name)
         if build.name == "compiled":
             # Compiled modules reach each other directly, so a process must have all of them or none.
-            if early := sys.modules.keys() & modules():
-                build = plain(name or wanted(), f"{min(early)} was imported before the build was chosen")
+            if early := sys.modules.keys() & compiled_module_names():
+                build = fall_back_to_plain(
+                    name or requested_build(), f"{min(early)} was imported before the build was chosen"
+                )
             else:
                 sys.meta_path.insert(0, _Finder())
         _loaded = build
@@ -140,7 +142,7 @@ def load_decoder() -> ModuleType | None:
         record = json.loads((PACKAGE / FOLDER / RECORD).read_bytes())
         if record.get("suffix") != SUFFIX or record.get("decoder") != decoder_fingerprint(PACKAGE):
             return None
-        spec = spec_from_file_location(DECODER, file_of(DECODER))
+        spec = spec_from_file_location(DECODER, extension_path(DECODER))
         assert spec is not None and spec.loader is not None
         spec.loader.exec_module(module := module_from_spec(spec))
     except (OSError, ValueError, ImportError):
@@ -150,15 +152,15 @@ def load_decoder() -> ModuleType | None:
     return module
 
 
-def describe() -> str:
+def describe_build() -> str:
     """The build that this process has loaded, else that of a node that starts now."""
     try:
-        return str(_loaded or available())
+        return str(_loaded or choose_build())
     except BuildError as error:
         return f"none ({error})"
 
 
-def plain(asked: str, reason: str) -> Build:
+def fall_back_to_plain(asked: str, reason: str) -> Build:
     """Falls back to the plain build. Raises BuildError if the compiled build was asked for."""
     if asked == "compiled":
         raise BuildError(f"{VARIABLE}=compiled cannot be met: {reason}")
@@ -167,7 +169,7 @@ def plain(asked: str, reason: str) -> Build:
 
 class _Finder:
     def __init__(self) -> None:
-        self._modules = frozenset(modules())
+        self._modules = frozenset(compiled_module_names())
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        return spec_from_file_location(name, file_of(name)) if name in self._modules else None
+        return spec_from_file_location(name, extension_path(name)) if name in self._modules else None

@@ -19,22 +19,22 @@ def main() -> None:
     parser.add_argument("--keep", action="store_true", help="write the C files and mypyc's ops.txt to build/mypyc/c")
     options = parser.parse_args()
     try:
-        print("build:", _build(options.fetch, Path("build/mypyc") if options.keep else None))
+        print("build:", _compile_or_fall_back(options.fetch, Path("build/mypyc") if options.keep else None))
     except BuildError as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:
         sys.exit(130)
 
 
-def _build(fetch: bool, keep: Path | None) -> Build:
-    wanted = builds.wanted()
+def _compile_or_fall_back(fetch: bool, keep: Path | None) -> Build:
+    wanted = builds.requested_build()
     if wanted == "plain":
         return Build("plain", f"{VARIABLE}=plain")
     try:
         if keep or not compiler.is_up_to_date(builds.PACKAGE):
             compiler.build(builds.PACKAGE, fetch=fetch, keep=keep)
     except BuildError as error:
-        return builds.plain(wanted, str(error))
+        return builds.fall_back_to_plain(wanted, str(error))
     return Build("compiled")
 
 

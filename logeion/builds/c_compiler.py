@@ -14,7 +14,7 @@ from logeion import builds
 from logeion.builds import LIBRARY, progress
 from logeion.builds.cache import Files
 from logeion.builds.commands import run
-from logeion.builds.support import c_command
+from logeion.builds.support import c_compiler_command
 
 # Hidden symbols are called directly, and perf still names them. Without a PLT, a call of libpython saves a jump.
 _FLAGS = ("-O2", "-w", "-fPIC", "-fwrapv", "-DNDEBUG", "-fvisibility=hidden", "-fno-plt")
@@ -31,20 +31,29 @@ _JOBS_MAX = 8
 
 
 def user_flags() -> list[str]:
-    return _words("CFLAGS")
+    return _split_env_variable("CFLAGS")
 
 
-def identity() -> tuple[object, ...]:
+def toolchain_identity() -> tuple[object, ...]:
     """All that decides the result, beside the C files. Raises BuildError."""
     python = (sys.version, builds.SUFFIX, platform.libc_ver())
     # With -march=native, the macros differ by processor.
-    return python, c_command(), _macros(), _FLAGS, _QUICK, _LINK, user_flags(), _words("LDFLAGS")
+    return (
+        python,
+        c_compiler_command(),
+        _predefined_macros(),
+        _FLAGS,
+        _QUICK,
+        _LINK,
+        user_flags(),
+        _split_env_variable("LDFLAGS"),
+    )
 
 
-def make(work: Path, extensions: dict[str, list[str]], includes: list[str]) -> Files:
+def build_extensions(work: Path, extensions: dict[str, list[str]], includes: list[str]) -> Files:
     """``extensions`` has the C files of each module, relative to ``work``. Raises BuildError."""
     folders = (*includes, sysconfig.get_path("include"), sysconfig.get_path("platinclude"))
-    cc = [*c_command(), *_FLAGS, *(f"-I{folder}" for folder in folders)]
+    cc = [*c_compiler_command(), *_FLAGS, *(f"-I{folder}" for folder in folders)]
     of_mypyc = {file for file in extensions[LIBRARY] if not Path(file).name.startswith("__native")}
     sizes = {file: (work / file).stat().st_size for files in extensions.values() for file in files}
     quick: list[str] = []
@@ -55,12 +64,12 @@ def make(work: Path, extensions: dict[str, list[str]], includes: list[str]) -> F
         advance(sizes[file])
 
     def link(module: str) -> tuple[str, bytes]:
-        objects, name = [f"{file}.o" for file in extensions[module]], builds.file_of(module).name
-        run("the linker", work, *c_command(), *_LINK, *objects, *_words("LDFLAGS"), "-o", name)
+        objects, name = [f"{file}.o" for file in extensions[module]], builds.extension_path(module).name
+        run("the linker", work, *c_compiler_command(), *_LINK, *objects, *_split_env_variable("LDFLAGS"), "-o", name)
         return name, (work / name).read_bytes()
 
-    with progress.step(f"compiling {len(sizes)} C files", sum(sizes.values())) as advance:
-        if "__clang__" not in _macros():
+    with progress.show_step(f"compiling {len(sizes)} C files", sum(sizes.values())) as advance:
+        if "__clang__" not in _predefined_macros():
             # Each generated file would parse the same headers again.
             (work / "all.h").write_text('#include "__native_internal_hot.h"\n')
             run("the C compiler", work, *cc, *_QUICK, *user_flags(), "-x", "c-header", "all.h", "-o", "all.h.gch")
@@ -70,11 +79,11 @@ def make(work: Path, extensions: dict[str, list[str]], includes: list[str]) -> F
             return dict(pool.map(link, extensions))
 
 
-def _macros() -> str:
+def _predefined_macros() -> str:
     """The predefined macros. They name the compiler, its version and its target."""
-    said = run("the C compiler", Path(), *c_command(), *user_flags(), "-dM", "-E", "-x", "c", os.devnull)
+    said = run("the C compiler", Path(), *c_compiler_command(), *user_flags(), "-dM", "-E", "-x", "c", os.devnull)
     return "\n".join(sorted(said.splitlines()))
 
 
-def _words(variable: str) -> list[str]:
+def _split_env_variable(variable: str) -> list[str]:
     return shlex.split(os.environ.get(variable, ""))

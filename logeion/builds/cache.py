@@ -21,14 +21,14 @@ ENTRIES_MAX = 16
 Files = dict[str, bytes]
 
 
-def key(*parts: object) -> str:
+def make_key(*parts: object) -> str:
     return hashlib.sha256(repr(parts).encode()).hexdigest()
 
 
 def get(name: str) -> Files:
     """Empty if there is no such entry."""
     try:
-        with zipfile.ZipFile(_folder() / f"{name}.zip") as archive:
+        with zipfile.ZipFile(_ensure_cache_folder() / f"{name}.zip") as archive:
             files = {file: archive.read(file) for file in archive.namelist()}
             # The list of files has no checksum.
             return files if archive.comment == b"%d" % len(files) else {}
@@ -39,7 +39,7 @@ def get(name: str) -> Files:
 def put(name: str, files: Files) -> None:
     """Also removes the entries that were put longest ago, and in time what a killed build has left."""
     with contextlib.suppress(OSError, RuntimeError):
-        folder = _folder()
+        folder = _ensure_cache_folder()
         descriptor, unfinished = tempfile.mkstemp(dir=folder)
         with (
             open(descriptor, "wb") as file,
@@ -53,7 +53,7 @@ def put(name: str, files: Files) -> None:
             old.unlink(missing_ok=True)
 
 
-def _folder() -> Path:
+def _ensure_cache_folder() -> Path:
     """Raises OSError, and RuntimeError for a user without a home folder."""
     base = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
     folder = base / "logeion" / "builds"

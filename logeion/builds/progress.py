@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 
 
 @contextlib.contextmanager
-def step(text: str, total: int | None = None) -> Iterator[Callable[[int], None]]:
+def show_step(text: str, total: int | None = None) -> Iterator[Callable[[int], None]]:
     """Yields a function that adds to the work done. Without a ``total``, the bar shows only that time passes."""
     # setup.py runs without rich.
     if not sys.stderr.isatty() or not importlib.util.find_spec("rich"):

@@ -16,11 +16,11 @@ from logeion import builds
 _MACHINES = {"linux": ("x86_64", "aarch64"), "darwin": ("x86_64", "arm64")}
 
 
-def c_command() -> list[str]:
+def c_compiler_command() -> list[str]:
     return shlex.split(os.environ.get("CC", "")) or [next(filter(shutil.which, ("cc", "gcc", "clang")), "cc")]
 
 
-def obstacle() -> str:
+def why_cannot_compile() -> str:
     """Why this host cannot compile. Empty if it can."""
     if platform.machine() not in _MACHINES.get(sys.platform, ()):
         return f"there is no compiled build for {sys.platform} on {platform.machine()}"
@@ -28,7 +28,7 @@ def obstacle() -> str:
     if unusual or sys.version_info[:2] > builds.NEWEST_PYTHON:
         return "there is no compiled build for this Python"
     try:
-        command = c_command()
+        command = c_compiler_command()
     except ValueError as error:
         return f"the variable CC is not a command: {error}"
     if not shutil.which(command[0]):
@@ -38,10 +38,10 @@ def obstacle() -> str:
     return ""
 
 
-def advice(build: str) -> str:
-    """What to do about a build that ``describe`` has named. Empty if it is compiled, or has to be plain."""
+def build_hint(build: str) -> str:
+    """What to do about a build that ``describe_build`` has named. Empty if it is compiled, or has to be plain."""
     if build.startswith("none"):
-        return f"unset {builds.VARIABLE}" + ("" if obstacle() else ", or run `logeion compile`")
-    if build.startswith("plain") and f"{builds.VARIABLE}=plain" not in build and not obstacle():
+        return f"unset {builds.VARIABLE}" + ("" if why_cannot_compile() else ", or run `logeion compile`")
+    if build.startswith("plain") and f"{builds.VARIABLE}=plain" not in build and not why_cannot_compile():
         return "to save CPU, run `logeion compile` and restart the node"
     return ""

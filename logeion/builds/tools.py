@@ -22,13 +22,13 @@ def are_installed() -> bool:
     return mypy is not None and mypy.version == MYPY and all(map(importlib.util.find_spec, ("msgspec", "setuptools")))
 
 
-def fetch(folder: Path) -> None:
+def install_tools(folder: Path) -> None:
     """Installs the tools into this folder, and nothing into the environment. Raises BuildError."""
     options = ("--quiet", "--only-binary=:all:", f"--target={folder}")
-    run(f"the download of {', '.join(TOOLS)}", Path(), *_installer(folder), *options, *TOOLS)
+    run(f"the download of {', '.join(TOOLS)}", Path(), *_install_command(folder), *options, *TOOLS)
 
 
-def _installer(folder: Path) -> tuple[str, ...]:
+def _install_command(folder: Path) -> tuple[str, ...]:
     """The environments of uv and pipx may have no pip."""
     pip = ("-m", "pip", "install", "--disable-pip-version-check", "--no-compile")
     if importlib.util.find_spec("pip"):

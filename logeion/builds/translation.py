@@ -32,9 +32,9 @@ def plugin(version: str) -> type:
     """Refuses a Struct in a compiled module. mypyc would silently drop its keywords and change its annotations."""
     from mypy.plugin import Plugin
 
-    compiled = builds.modules()
+    compiled = builds.compiled_module_names()
 
-    def refuse(context: Any) -> None:
+    def reject_compiled_struct(context: Any) -> None:
         if context.cls.info.module_name in compiled:
             context.api.fail(f"the Struct {context.cls.name} must be in a module that is not compiled", context.cls)
 
@@ -42,7 +42,7 @@ def plugin(version: str) -> type:
         def get_base_class_hook(self, fullname: str) -> Callable[[Any], None] | None:
             symbol = self.lookup_fully_qualified(fullname)
             bases = getattr(symbol and symbol.node, "mro", ())
-            return refuse if any(base.fullname == "msgspec.Struct" for base in bases) else None
+            return reject_compiled_struct if any(base.fullname == "msgspec.Struct" for base in bases) else None
 
     return Structs
 
@@ -78,7 +78,7 @@ def main() -> None:
     # mypyc sees no installed package, so none can change the result.
     msgspec = importlib.util.find_spec("msgspec")
     shutil.copytree(Path(str(msgspec and msgspec.origin)).parent, "msgspec")
-    modules = builds.modules()
+    modules = builds.compiled_module_names()
     Path("mypy.ini").write_text(_CONFIG.format(modules=",".join(modules)))
     files = [module.replace(".", "/") + ".py" for module in modules]
     group = builds.LIBRARY.removesuffix("__mypyc")

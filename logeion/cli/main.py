@@ -7,11 +7,11 @@ import sys
 
 import click
 
-from logeion.cli.kit.common import FAILED, INTERRUPTED, OK, USAGE, CliError, end_quietly, profile_option
-from logeion.cli.kit.examples import FIRST_STEPS, shown
+from logeion.cli.kit.common import FAILED, INTERRUPTED, OK, USAGE, CliError, exit_on_broken_pipe, profile_option
+from logeion.cli.kit.examples import FIRST_STEPS, format_examples
 from logeion.cli.kit.lazy import LazyGroup
-from logeion.cli.kit.other_words import hint_for_usage
-from logeion.cli.kit.terminal import OutputError, flush, leave, note, set_up_streams
+from logeion.cli.kit.other_words import hint_for_rpk_usage
+from logeion.cli.kit.terminal import OutputError, exit_discarding_stdout, flush, print_err, set_up_streams
 
 # Command -> (module, what --help says). The command in the module has the command's name.
 COMMANDS = {
@@ -63,7 +63,7 @@ _BARE_COMMAND = getattr(click.exceptions, "NoArgsIsHelpError", ())
     cls=LazyGroup,
     table=COMMANDS,
     earlier_names=EARLIER_NAMES,
-    epilog=shown("First steps", FIRST_STEPS.strip().splitlines()),
+    epilog=format_examples("First steps", FIRST_STEPS.strip().splitlines()),
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.version_option(package_name="logeion", message="logeion %(version)s")
@@ -86,9 +86,9 @@ def main(arguments: list[str] | None = None) -> None:
         if isinstance(error, _BARE_COMMAND):
             error.show()
             sys.exit(USAGE)
-        note(f"error: {error.format_message()}")
+        print_err(f"error: {error.format_message()}")
         path = error.ctx.command_path if error.ctx is not None else "logeion"
-        click.echo(f"try: {hint_for_usage(error) or f'{path} --help'}", err=True)
+        click.echo(f"try: {hint_for_rpk_usage(error) or f'{path} --help'}", err=True)
         sys.exit(USAGE)
     except CliError as error:
         error.show()
@@ -99,15 +99,15 @@ def main(arguments: list[str] | None = None) -> None:
     except (click.Abort, KeyboardInterrupt):
         sys.exit(INTERRUPTED)
     except BrokenPipeError:
-        end_quietly()
+        exit_on_broken_pipe()
     except OutputError as error:
-        note(f"error: {error}")
-        leave(FAILED)
+        print_err(f"error: {error}")
+        exit_discarding_stdout(FAILED)
     except OSError as error:
         # click itself writes some output, such as help, so a full disk can also show up as a plain OSError.
         if error.filename is not None or error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO):
             raise
-        note(f"error: cannot write: {error.strerror}")
-        leave(FAILED)
+        print_err(f"error: cannot write: {error.strerror}")
+        exit_discarding_stdout(FAILED)
     else:
         sys.exit(code if isinstance(code, int) else OK)

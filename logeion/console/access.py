@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from logeion.addresses import canonical, ip_of, is_loopback
+from logeion.addresses import canonical_host, is_loopback, parse_ip
 
 _OF_PROXIES = ("forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip")
 # A host's name with a final dot and a port.
@@ -63,7 +63,7 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
 
     ``token`` allows everything, ``read_token`` everything but records and changes; an empty one allows nothing.
     ``private``: all reading needs a token. ``open_records``: a client on this host may read records without a token.
-    ``hosts`` are the node's DNS names, in their ``canonical`` form.
+    ``hosts`` are the node's DNS names, in their ``canonical_host`` form.
     """
 
     token: str = ""
@@ -75,26 +75,26 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
     def __repr__(self) -> str:
         return "Guard()"
 
-    def refusal(self, need: Need, headers: Mapping[str, str]) -> str:
+    def denial_reason(self, need: Need, headers: Mapping[str, str]) -> str:
         """Why a request with these headers (names in lower case) is refused; empty if it is allowed."""
-        given = _token_in(headers)
-        if need is Need.NOTHING or _same(given, self.token):
+        given = _token_from_headers(headers)
+        if need is Need.NOTHING or _token_matches(given, self.token):
             return ""
-        reader = _same(given, self.read_token)
+        reader = _token_matches(given, self.read_token)
         if reader and need in (Need.MONITOR, Need.READ):
             return ""
-        reason = self._without_token(need, headers)
+        reason = self._why_token_required(need, headers)
         return "the token is not this cluster's" if reason and given and not reader else reason
 
-    def login_in(self, headers: Mapping[str, str]) -> str:
+    def login_token(self, headers: Mapping[str, str]) -> str:
         """The token of a login that the request shows; empty if it shows none."""
-        given = _token_in(headers)
-        return given if given.startswith(LOGIN) and not _same(given, self.token) else ""
+        given = _token_from_headers(headers)
+        return given if given.startswith(LOGIN) and not _token_matches(given, self.token) else ""
 
-    def exposure(self, headers: Mapping[str, str], peer: str, *, tls: bool) -> str:
+    def why_password_unsafe(self, headers: Mapping[str, str], peer: str, *, tls: bool) -> str:
         """Why no password may come with these headers from this address; empty if one may."""
-        host, proxied = host_in(headers.get("host", "")), any(name in headers for name in _OF_PROXIES)
-        if _of_another_site(headers):
+        host, proxied = parse_host_header(headers.get("host", "")), any(name in headers for name in _OF_PROXIES)
+        if _is_cross_site(headers):
             return "a page of another site may not send a password"
         if not tls and not is_loopback(peer):
             return "a password needs HTTPS: set http.cert_file and http.key_file"
@@ -104,42 +104,42 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
             return ""
         if not proxied:
             return "a password needs HTTPS, or the address localhost"
-        known = host in self.hosts or _cannot_be_rebound(host)
+        known = host in self.hosts or _is_safe_from_rebinding(host)
         return "" if known else f"no password is taken, because the host name {host!r} is not in http.hosts"
 
-    def _without_token(self, need: Need, headers: Mapping[str, str]) -> str:
-        host = host_in(headers.get("host", ""))
+    def _why_token_required(self, need: Need, headers: Mapping[str, str]) -> str:
+        host = parse_host_header(headers.get("host", ""))
         if need is Need.WRITE:
             return "a change needs the admin token"
         if need is Need.RECORDS:
-            direct = not any(name in headers for name in _OF_PROXIES) and not _of_another_site(headers)
-            allowed = self.open_records and not self.private and direct and _cannot_be_rebound(host)
+            direct = not any(name in headers for name in _OF_PROXIES) and not _is_cross_site(headers)
+            allowed = self.open_records and not self.private and direct and _is_safe_from_rebinding(host)
             return "" if allowed else "records need the admin token"
         if self.private:
             return "reading needs a token on this node (http.private)"
-        known = host in self.hosts or _cannot_be_rebound(host)
-        if not known and (need is Need.READ or _may_be_rebound_page(headers)):
+        known = host in self.hosts or _is_safe_from_rebinding(host)
+        if not known and (need is Need.READ or _may_be_dns_rebinding(headers)):
             return f"reading needs a token, because the host name {host!r} is not in http.hosts"
         return ""
 
 
-def source_of(forwarded_for: Iterable[str], peer: str) -> str:
+def client_address(forwarded_for: Iterable[str], peer: str) -> str:
     """The address that a proxy on this host has added to the lines of X-Forwarded-For; else the peer's own."""
-    added = ip_of(",".join(forwarded_for).rpartition(",")[2].strip())
+    added = parse_ip(",".join(forwarded_for).rpartition(",")[2].strip())
     return str(added) if added is not None and is_loopback(peer) else peer
 
 
-def _token_in(headers: Mapping[str, str]) -> str:
+def _token_from_headers(headers: Mapping[str, str]) -> str:
     scheme, _, given = headers.get("authorization", "").partition(" ")
     return headers.get("logeion-token", given if scheme.lower() == "bearer" else "").strip()
 
 
-def _of_another_site(headers: Mapping[str, str]) -> bool:
+def _is_cross_site(headers: Mapping[str, str]) -> bool:
     """Whether a browser says that another page has caused the request. Another port of the same host counts too."""
     return headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
 
 
-def _may_be_rebound_page(headers: Mapping[str, str]) -> bool:
+def _may_be_dns_rebinding(headers: Mapping[str, str]) -> bool:
     """Whether a browser asks by plain HTTP.
 
     No page can remove ``Accept-Language`` or add ``Sec-Fetch-Mode``. Monitors send neither header, or both. Chromium's
@@ -149,15 +149,15 @@ def _may_be_rebound_page(headers: Mapping[str, str]) -> bool:
     return is_browser and "sec-fetch-mode" not in headers
 
 
-def _same(given: str, token: str) -> bool:
+def _token_matches(given: str, token: str) -> bool:
     return bool(token) and hmac.compare_digest(given.encode(errors="replace"), token.encode())
 
 
-def host_in(header: str) -> str:
-    """The ``canonical`` host of a ``Host`` header."""
+def parse_host_header(header: str) -> str:
+    """The ``canonical_host`` host of a ``Host`` header."""
     header = header[:_HOST_MAX]
-    return canonical(header[1:].partition("]")[0] if header.startswith("[") else header.partition(":")[0])
+    return canonical_host(header[1:].partition("]")[0] if header.startswith("[") else header.partition(":")[0])
 
 
-def _cannot_be_rebound(host: str) -> bool:
-    return host == "localhost" or ip_of(host) is not None
+def _is_safe_from_rebinding(host: str) -> bool:
+    return host == "localhost" or parse_ip(host) is not None

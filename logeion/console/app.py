@@ -15,11 +15,11 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
 from starlette.types import Send
 
-from logeion.console.time_slices import next_turn
+from logeion.console.time_slices import wait_for_time_slice
 
-from .access import Caller, Guard, Need, source_of
-from .files import inline_script
-from .metrics import CONTENT_TYPE, pieces
+from .access import Caller, Guard, Need, client_address
+from .files import inline_script_hash
+from .metrics import CONTENT_TYPE, render_in_chunks
 from .routes import Call, HttpError, Reply, Route, Users
 from .view import Metric, View
 
@@ -33,7 +33,7 @@ BODY_S = 10.0
 TOKEN_HINT = "send the header 'Authorization: Bearer TOKEN'; the token is in admin.token in a node's data directory"
 
 _POLICY = (
-    f"default-src 'none'; script-src 'self' '{inline_script()}'; style-src 'self'; img-src 'self'; connect-src 'self'; "
+    f"default-src 'none'; script-src 'self' '{inline_script_hash()}'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; "
     "trusted-types 'none'"
 )
@@ -48,7 +48,7 @@ _HEADERS = {
 }
 
 
-def console(
+def create_app(
     view: View,
     guard: Guard | None = None,
     more: Iterable[Route] = (),
@@ -68,91 +68,93 @@ def console(
       scrape them from.
     """
     rules = guard or Guard()
-    routes = [*_routes_of(view, measured), *more]
+    routes = [*_build_view_routes(view, measured), *more]
 
-    caller_of = partial(_caller, rules, users)
+    caller_of = partial(_identify_caller, rules, users)
 
-    async def access(request: Request) -> Response:
+    async def get_access(request: Request) -> Response:
         caller = caller_of(request)
         allowed = {need.value: need in caller.needs for need in (Need.READ, Need.RECORDS, Need.WRITE)}
-        return _response(
-            {**allowed, "token": caller.token or bool(caller.user), **(users.access(caller) if users else {})}
+        return _build_response(
+            {**allowed, "token": caller.token or bool(caller.user), **(users.access_info(caller) if users else {})}
         )
 
     async def readyz(request: Request) -> Response:
-        return readiness(request, view.unready())
+        return readiness_response(request, view.not_ready_reasons())
 
-    async def in_sync(request: Request) -> Response:
-        await next_turn()
-        return readiness(request, await view.out_of_sync())
+    async def get_in_sync_status(request: Request) -> Response:
+        await wait_for_time_slice()
+        return readiness_response(request, await view.out_of_sync_reasons())
 
-    def readiness(request: Request, reasons: list[str]) -> Response:
+    def readiness_response(request: Request, reasons: list[str]) -> Response:
         # The reasons name topics.
-        shown = [] if rules.login_in(request.headers) or rules.refusal(Need.MONITOR, request.headers) else reasons
-        return _response({"ready": not reasons, "node": view.node, "reasons": shown}, 503 if reasons else 200)
+        shown = (
+            [] if rules.login_token(request.headers) or rules.denial_reason(Need.MONITOR, request.headers) else reasons
+        )
+        return _build_response({"ready": not reasons, "node": view.node, "reasons": shown}, 503 if reasons else 200)
 
     async def not_found(request: Request, error: Exception) -> Response:
         paths = sorted({route.path for route in served if "." not in route.path})
-        return _response({"error": f"there is nothing at {request.scope['path']}", "try": paths}, 404)
+        return _build_response({"error": f"there is nothing at {request.scope['path']}", "try": paths}, 404)
 
-    async def not_allowed(request: Request, error: Exception) -> Response:
+    async def method_not_allowed(request: Request, error: Exception) -> Response:
         methods = " and ".join(route.method for route in routes if route.path == request.scope["path"]) or "GET"
-        return _response({"error": f"{request.method} is not possible here, only {methods}"}, 405)
+        return _build_response({"error": f"{request.method} is not possible here, only {methods}"}, 405)
 
     served = [
-        routing.Route("/api/access", access),
+        routing.Route("/api/access", get_access),
         routing.Route("/readyz", readyz),
-        routing.Route("/readyz/in-sync", in_sync),
+        routing.Route("/readyz/in-sync", get_in_sync_status),
     ]
-    served += (_guarded(route, rules, caller_of) for route in routes)
-    return Starlette(routes=served, exception_handlers={404: not_found, 405: not_allowed})
+    served += (_wrap_with_authorization(route, rules, caller_of) for route in routes)
+    return Starlette(routes=served, exception_handlers={404: not_found, 405: method_not_allowed})
 
 
-def _routes_of(view: View, measured: Measure | None) -> list[Route]:
+def _build_view_routes(view: View, measured: Measure | None) -> list[Route]:
     async def livez(call: Call) -> object:
         return {"alive": True, "node": view.node}
 
-    async def actors(call: Call) -> object:
+    async def get_actors(call: Call) -> object:
         return view.actors()
 
-    async def cluster(call: Call) -> object:
-        return view.cluster()
+    async def get_cluster(call: Call) -> object:
+        return view.cluster_state()
 
-    async def metrics(call: Call) -> Reply:
+    async def get_metrics(call: Call) -> Reply:
         asked = await measured() if measured is not None else []
-        await next_turn()
-        return Reply(_in_turns([*view.metrics(), *asked]), CONTENT_TYPE)
+        await wait_for_time_slice()
+        return Reply(_stream_metrics([*view.metrics(), *asked]), CONTENT_TYPE)
 
-    async def cluster_metrics(call: Call) -> Reply:
+    async def get_cluster_metrics(call: Call) -> Reply:
         offsets = await view.offset_metrics()
-        await next_turn()
-        return Reply(_in_turns([*view.cluster_metrics(), *offsets]), CONTENT_TYPE)
+        await wait_for_time_slice()
+        return Reply(_stream_metrics([*view.cluster_metrics(), *offsets]), CONTENT_TYPE)
 
     return [
         Route("/livez", Need.NOTHING, livez),
-        Route("/api/actors", Need.MONITOR, actors),
-        Route("/api/cluster", Need.MONITOR, cluster),
-        Route("/metrics", Need.MONITOR, metrics),
-        Route("/metrics/cluster", Need.MONITOR, cluster_metrics),
+        Route("/api/actors", Need.MONITOR, get_actors),
+        Route("/api/cluster", Need.MONITOR, get_cluster),
+        Route("/metrics", Need.MONITOR, get_metrics),
+        Route("/metrics/cluster", Need.MONITOR, get_cluster_metrics),
     ]
 
 
-def _caller(guard: Guard, users: Users | None, request: Request) -> Caller:
+def _identify_caller(guard: Guard, users: Users | None, request: Request) -> Caller:
     headers, host = request.headers, request.client.host if request.client else ""
-    login = guard.login_in(headers)
-    exposure = guard.exposure(headers, host, tls=request.scope["scheme"] == "https")
+    login = guard.login_token(headers)
+    exposure = guard.why_password_unsafe(headers, host, tls=request.scope["scheme"] == "https")
     # A login is worth as much as a password.
     user = users.user_of(login) if users and login and not exposure else ""
     # A login that has ended does not turn into a visit without a token.
-    needs = [need for need in Need if (user if login else not guard.refusal(need, headers))]
-    token = not msgspec.structs.replace(guard, private=True).refusal(Need.READ, headers)
-    source = source_of(headers.getlist("x-forwarded-for"), host)
+    needs = [need for need in Need if (user if login else not guard.denial_reason(need, headers))]
+    token = not msgspec.structs.replace(guard, private=True).denial_reason(Need.READ, headers)
+    source = client_address(headers.getlist("x-forwarded-for"), host)
     return Caller(
         host=host, source=source, token=token, needs=frozenset(needs), login=login, user=user, exposure=exposure
     )
 
 
-def _admit(route: Route, guard: Guard, caller: Caller, headers: Mapping[str, str]) -> None:
+def _authorize(route: Route, guard: Guard, caller: Caller, headers: Mapping[str, str]) -> None:
     """Raises ``HttpError`` unless the caller may use the route."""
     if route.need is Need.NOTHING:
         # A browser lets no page of another site send this type without asking, and the node never agrees.
@@ -161,26 +163,26 @@ def _admit(route: Route, guard: Guard, caller: Caller, headers: Mapping[str, str
     elif caller.login and not caller.user:
         raise HttpError(401, caller.exposure or "the login has ended, or is that of another node", "log in again")
     elif route.need not in caller.needs:
-        raise HttpError(401, guard.refusal(route.need, headers), TOKEN_HINT)
+        raise HttpError(401, guard.denial_reason(route.need, headers), TOKEN_HINT)
     elif caller.user and not route.for_users:
         raise HttpError(403, "this needs a token of the node, because no ACL permits it")
 
 
-def _guarded(route: Route, guard: Guard, caller_of: Callable[[Request], Caller]) -> routing.Route:
+def _wrap_with_authorization(route: Route, guard: Guard, caller_of: Callable[[Request], Caller]) -> routing.Route:
     async def endpoint(request: Request) -> Response:
         try:
             caller = caller_of(request)
-            _admit(route, guard, caller, request.headers)
-            content = await _body(request, route.body_max) if route.method == "POST" else b""
-            await next_turn()
-            return _response(await route.answer(Call(request.query_params, content, caller)))
+            _authorize(route, guard, caller, request.headers)
+            content = await _read_body(request, route.body_max) if route.method == "POST" else b""
+            await wait_for_time_slice()
+            return _build_response(await route.answer(Call(request.query_params, content, caller)))
         except HttpError as error:
-            return _response({"error": str(error), "hint": error.hint}, error.status)
+            return _build_response({"error": str(error), "hint": error.hint}, error.status)
 
     return routing.Route(route.path, endpoint, methods=[route.method])
 
 
-async def _body(request: Request, most: int) -> bytes:
+async def _read_body(request: Request, most: int) -> bytes:
     content = b""
     try:
         async with asyncio.timeout(BODY_S):
@@ -193,7 +195,7 @@ async def _body(request: Request, most: int) -> bytes:
     return content
 
 
-def _response(answer: object, status: int = 200) -> Response:
+def _build_response(answer: object, status: int = 200) -> Response:
     reply = answer if isinstance(answer, Reply) else Reply(msgspec.json.encode(answer), status=status)
     headers = {**_HEADERS, "content-type": reply.content_type}
     if reply.status == 401:
@@ -216,13 +218,13 @@ class _Pieces(StreamingResponse):
             log.warning("an answer of the admin HTTP breaks off: %s", error)
 
 
-async def _in_turns(metrics: Iterable[Metric]) -> AsyncGenerator[bytes, None]:
+async def _stream_metrics(metrics: Iterable[Metric]) -> AsyncGenerator[bytes, None]:
     """The page in pieces, between which Node does its other work. Ten thousand groups make 100,000 lines."""
     text = ""
-    for piece in pieces(metrics):
+    for piece in render_in_chunks(metrics):
         text += piece
         if len(text) >= SENT:
             yield text.encode()
             text = ""
-            await next_turn()
+            await wait_for_time_slice()
     yield text.encode()

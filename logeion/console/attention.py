@@ -35,42 +35,46 @@ def format_command(words: Sequence[str], options: Sequence[str] = ()) -> str:
     return shlex.join(["logeion", *words[:at], *options, *words[at:]])
 
 
-def _command(verb: str, name: str, *options: str) -> list[str]:
+def _build_command_args(verb: str, name: str, *options: str) -> list[str]:
     """Clients choose names, and a name must not become an option."""
     return [*verb.split(), *options, "--", name] if name.startswith("-") else [*verb.split(), name, *options]
 
 
-def examine_group(group: str, verdicts: Sequence[Verdict], absent_ms: int, *, described: bool) -> Iterator[Finding]:
+def find_group_problems(
+    group: str, verdicts: Sequence[Verdict], absent_ms: int, *, described: bool
+) -> Iterator[Finding]:
     """The findings of a group. ``absent_ms`` is how long a group that usually has members has had none.
 
     ``described``: the reader already sees the group's description, so the next command goes further.
     """
-    describe = _command("group describe", group)
+    describe = _build_command_args("group describe", group)
     standing = sorted((row for row in verdicts if row.standstill_ms), key=lambda row: -row.standstill_ms)
     if stuck := [row for row in standing if row.progress != "blocked"]:
         first = stuck[0]
-        record = _command("consume", first.topic, "-p", str(first.partition), "--from", str(first.position), "-n", "1")
+        record = _build_command_args(
+            "consume", first.topic, "-p", str(first.partition), "--from", str(first.position), "-n", "1"
+        )
         title = f"Group {group} has been stuck for {format_age(first.standstill_ms)}"
-        detail = f"{_explain_standstill(stuck)} {_format_waiting(stuck)}"
+        detail = f"{_explain_standstill(stuck)} {_format_lag(stuck)}"
         may_be_idle = first.committed is None and first.history.attempts < ATTEMPTS
         level: Literal["error", "warning"] = "warning" if may_be_idle else "error"
         yield Finding("stuck", level, group, title, detail, record if described else describe)
     elif absent_ms >= STUCK_MS and (left := [row for row in verdicts if row.lag and row.history.last_member]):
         title = f"Group {group} has had no consumer for {format_age(absent_ms)}"
-        detail = f"The last one was {_format_member(left[0].history.last_member)}. {_format_waiting(left)}"
+        detail = f"The last one was {_format_member(left[0].history.last_member)}. {_format_lag(left)}"
         yield Finding("no_consumer", "warning", group, title, detail, [] if described else describe)
     if blocked := [row for row in standing if row.progress == "blocked"]:
         name = blocked[0].transaction
         title = f"Group {group} has been blocked for {format_age(blocked[0].standstill_ms)}"
         cause = f"The transaction {name!r}" if name else "A transaction"
-        detail = f"{cause} is still open, and holds the group at {_format_place(blocked)}. {_format_waiting(blocked)}"
-        command = _command("transaction describe", name) if name else ["transaction", "ls", "--hanging"]
+        detail = f"{cause} is still open, and holds the group at {_format_position(blocked)}. {_format_lag(blocked)}"
+        command = _build_command_args("transaction describe", name) if name else ["transaction", "ls", "--hanging"]
         yield Finding("blocked", "error", group, title, detail, command)
     if missed := [row for row in verdicts if row.history.missed or (described and row.deleted_unread)]:
         total = sum(max(row.history.missed, row.deleted_unread) for row in missed)
-        title = f"Group {group} has missed {_count(total, 'offset')}"
+        title = f"Group {group} has missed {_format_count(total, 'offset')}"
         detail = f"Retention or a trim has deleted unread records of {_format_partitions(missed)}."
-        command = _command("topic config", missed[0].topic) if described else describe
+        command = _build_command_args("topic config", missed[0].topic) if described else describe
         yield Finding("deleted_unread", "error", group, title, detail, command)
     yield from _find_hot_partitions(group, verdicts)
 
@@ -78,7 +82,7 @@ def examine_group(group: str, verdicts: Sequence[Verdict], absent_ms: int, *, de
 def _explain_standstill(stuck: Sequence[Verdict]) -> str:
     first = stuck[0]
     member = first.member or first.history.last_member
-    who, place = _format_member(member), _format_place(stuck)
+    who, place = _format_member(member), _format_position(stuck)
     if first.history.attempts >= ATTEMPTS:
         tries = f"{first.history.attempts} consumers in a row have stopped at {place}"
         return f"{tries}, perhaps at a bad record. The last one was {who}."
@@ -100,14 +104,14 @@ def _find_hot_partitions(group: str, verdicts: Sequence[Verdict]) -> Iterator[Fi
         if is_hot and hot.progress == "working" and hot.history.behind and (hot.lag_ms or 0) >= STUCK_MS:
             title = f"Group {group} is {format_age(hot.lag_ms or 0)} behind in a hot partition"
             share = f"{topic}-{hot.partition} gets {100 * most // total} % of the topic's new records"
-            detail = f"{share}. {_format_waiting([hot])} Look at the newest keys."
-            command = _command(
+            detail = f"{share}. {_format_lag([hot])} Look at the newest keys."
+            command = _build_command_args(
                 "consume", topic, "-p", str(hot.partition), "--from", "-20", "-n", "20", "--format", "%k\\n"
             )
             yield Finding("hot_partition", "warning", group, title, detail, command)
 
 
-def examine_rebalances(events: Iterable[Event], now_ms: int) -> Iterator[Finding]:
+def find_rebalance_loops(events: Iterable[Event], now_ms: int) -> Iterator[Finding]:
     """A finding for each group in which one client keeps leaving and returning. The events come oldest first.
 
     Only the departure of a member that has joined after the last counted departure counts. So a deploy of many members
@@ -128,15 +132,15 @@ def examine_rebalances(events: Iterable[Event], now_ms: int) -> Iterator[Finding
     for group, found in {str(found[0].fields["group"]): found for found in recent}.items():
         how_often = f"{len(found)} times in {format_age(now_ms - found[0].at_ms)}"
         detail = f"One client has dropped out {how_often}. Last: {found[-1].text.partition(' rebalances: ')[2]}."
-        command = _command("group describe", group)
+        command = _build_command_args("group describe", group)
         yield Finding("rebalancing", "warning", group, f"Group {group} keeps rebalancing", detail, command)
 
 
-def examine_deleted_jobs(events: Iterable[Event]) -> Iterator[Finding]:
+def deleted_job_findings(events: Iterable[Event]) -> Iterator[Finding]:
     """A finding for each queue that these events name."""
     for queue, topic in {str(event.fields["group"]): event.fields["topic"] for event in events}.items():
         title, detail = f"Queue {queue} has missed jobs", f"Retention or a trim has deleted undone jobs of {topic}."
-        yield Finding("deleted_jobs", "error", queue, title, detail, _command("queue describe", queue))
+        yield Finding("deleted_jobs", "error", queue, title, detail, _build_command_args("queue describe", queue))
 
 
 def _format_member(member: Member | None) -> str:
@@ -144,18 +148,18 @@ def _format_member(member: Member | None) -> str:
 
 
 def _format_partitions(rows: Sequence[Verdict]) -> str:
-    more = f" (and {_count(len(rows) - 1, 'more partition')})" if len(rows) > 1 else ""
+    more = f" (and {_format_count(len(rows) - 1, 'more partition')})" if len(rows) > 1 else ""
     return f"{rows[0].topic}-{rows[0].partition}{more}"
 
 
-def _format_place(rows: Sequence[Verdict]) -> str:
+def _format_position(rows: Sequence[Verdict]) -> str:
     return f"offset {rows[0].position} of {_format_partitions(rows)}"
 
 
-def _format_waiting(rows: Sequence[Verdict]) -> str:
+def _format_lag(rows: Sequence[Verdict]) -> str:
     lag = sum(row.lag or 0 for row in rows)
     return "1 record waits." if lag == 1 else f"{lag:,} records wait."
 
 
-def _count(number: int, noun: str) -> str:
+def _format_count(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'s' * (number != 1)}"

@@ -12,24 +12,24 @@ from .routes import Call, Reply, Route
 _TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 
 
-def _route(name: str, content: bytes) -> Route:
+def _static_file_route(name: str, content: bytes) -> Route:
     reply = Reply(content, f"{_TYPES[name.rpartition('.')[2]]}; charset=utf-8")
 
-    async def answer(call: Call) -> Reply:
+    async def serve_file(call: Call) -> Reply:
         return reply
 
-    return Route("/" if name == "index.html" else f"/static/{name}", Need.NOTHING, answer)
+    return Route("/" if name == "index.html" else f"/static/{name}", Need.NOTHING, serve_file)
 
 
 # Read at the import, which Node leaves to a thread.
 ROUTES: list[Route] = [
-    _route(file.name, file.read_bytes())
+    _static_file_route(file.name, file.read_bytes())
     for file in (files("logeion.console") / "static").iterdir()
     if file.name.rpartition(".")[2] in _TYPES
 ]
 
 
-def inline_script() -> str:
+def inline_script_hash() -> str:
     """The hash by which the content security policy allows the one script inside index.html."""
     page = (files("logeion.console") / "static" / "index.html").read_bytes()
     script = page.partition(b"<script>")[2].partition(b"</script>")[0]

@@ -46,12 +46,12 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     build_advice: str = ""
 
 
-def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
+def collect_host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
     """The facts of this host. ``data_dir`` need not exist yet. This call waits for the disk."""
     data = Path(data_dir).absolute()
     existing = next(path for path in (data, *data.parents) if os.path.exists(path))
     disk = shutil.disk_usage(existing)
-    build = builds.describe()
+    build = builds.describe_build()
     return HostFacts(
         version=importlib.metadata.version("logeion"),
         python=platform.python_version(),
@@ -63,16 +63,16 @@ def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
         writable=existing.is_dir() and os.access(existing, os.W_OK),
         disk_bytes=disk.used + disk.free,
         free_bytes=disk.free,
-        certificates={file: valid_until(file) for file in cert_files if file},
+        certificates={file: certificate_expiry(file) for file in cert_files if file},
         now=time.time(),
-        strays=_strays(data),
-        allowed_cores=host.allowance()[0],
+        strays=_stray_directory_sizes(data),
+        allowed_cores=host.cpu_and_memory_limits()[0],
         build=build,
-        build_advice=support.advice(build),
+        build_advice=support.build_hint(build),
     )
 
 
-def _strays(data: Path) -> dict[str, int]:
+def _stray_directory_sizes(data: Path) -> dict[str, int]:
     found = {}
     with suppress(OSError):
         for path in sorted(entry for entry in data.iterdir() if entry.name.endswith(SET_ASIDE)):
@@ -81,7 +81,7 @@ def _strays(data: Path) -> dict[str, int]:
     return found
 
 
-def valid_until(file: str, *, authorities: bool = False) -> float | None:
+def certificate_expiry(file: str, *, authorities: bool = False) -> float | None:
     """When a chain ends with its first certificate, or a list of ``authorities`` with its last; None if unreadable."""
     from cryptography import x509
 

@@ -22,7 +22,7 @@ from logeion.wire.errors import (
     TopicAlreadyExistsError,
     UnknownTopicOrPartitionError,
 )
-from logeion.wire.records import Record, batch_records
+from logeion.wire.records import Record, decode_batch_records
 
 HOUR_MS = 3_600_000
 # The brokers stamp the reports, so the clocks of the program's hosts do not matter.
@@ -52,26 +52,26 @@ class JobTopics:
 
     # For the runner
 
-    async def report(self, status: RunnerStatus) -> None:
+    async def publish_status(self, status: RunnerStatus) -> None:
         """Publish a report. The topic is created if it is missing."""
-        await self._ensure(self._status, STATUS_SETTINGS)
+        await self._ensure_topic(self._status, STATUS_SETTINGS)
         await self._send(self._status, status.key.encode(), status)
 
-    async def orders(self, host: str) -> list[Order]:
+    async def fetch_latest_orders(self, host: str) -> list[Order]:
         """The newest order of each kind for this host. The topic is created if it is missing."""
-        topic_id = await self._ensure(self._orders, ORDERS_SETTINGS)
+        topic_id = await self._ensure_topic(self._orders, ORDERS_SETTINGS)
         end = (await self._offsets.offsets(self._orders, [0], LATEST))[0]
         if topic_id != self._topic_id:
             self._topic_id, self._position, self._newest = topic_id, 0, {}
         if end > self._position:
-            async for record in self._records(self._orders, topic_id, self._position, end):
-                order = jobs.order_of(record.value)
+            async for record in self._read_records(self._orders, topic_id, self._position, end):
+                order = jobs.decode_order(record.value)
                 if order is not None and (not isinstance(order, Restart) or order.host == host):
                     self._newest[type(order)] = order
         self._position = end
         return list(self._newest.values())
 
-    async def _ensure(self, topic: str, settings: dict[str, str]) -> str:
+    async def _ensure_topic(self, topic: str, settings: dict[str, str]) -> str:
         """The topic's id."""
         try:
             return (await self._cluster.topic(topic, fresh=True)).topic_id
@@ -82,20 +82,20 @@ class JobTopics:
 
     # For operators
 
-    async def order(self, order: Order) -> None:
+    async def publish_order(self, order: Order) -> None:
         """Publish an order. Raises UnknownTopicOrPartitionError if no runner has created the topic."""
         await self._cluster.topic(self._orders)
-        await self._send(self._orders, jobs.key_of(order), order)
+        await self._send(self._orders, jobs.order_record_key(order), order)
 
-    async def job(self) -> Job:
+    async def fetch_job_status(self) -> Job:
         """The program as its runners have reported it."""
         topic_id = (await self._cluster.topic(self._status)).topic_id
         end = (await self._offsets.offsets(self._status, [0], LATEST))[0]
         reports = [
-            (record.timestamp, _text(record.key), _text(record.value))
-            async for record in self._records(self._status, topic_id, end - jobs.REPORTS_MAX, end)
+            (record.timestamp, _decode_truncated(record.key), _decode_truncated(record.value))
+            async for record in self._read_records(self._status, topic_id, end - jobs.REPORTS_MAX, end)
         ]
-        return jobs.job_of(self._name, reversed(reports), time.time_ns() // 1_000_000)
+        return jobs.job_from_reports(self._name, reversed(reports), time.time_ns() // 1_000_000)
 
     async def _send(self, topic: str, key: bytes, value: msgspec.Struct) -> None:
         if self._producer is None:
@@ -111,17 +111,19 @@ class JobTopics:
             ).__aenter__()
         await self._producer.send(topic, msgspec.json.encode(value), key, partition=0)
 
-    async def _records(self, topic: str, topic_id: str, start: int, end: int) -> AsyncIterator[Record]:
+    async def _read_records(self, topic: str, topic_id: str, start: int, end: int) -> AsyncIterator[Record]:
         start = max(start, (await self._offsets.offsets(topic, [0], EARLIEST))[0])
         scan = Scan(self._cluster, TopicPartition(topic, 0), topic_id, committed=False)
         async for header, batch, shown in scan.batches(start, end):
             with contextlib.suppress(CorruptMessageError, OversizedError):
                 for record in (
-                    batch_records(batch, header, max_bytes=BATCH_BYTES, max_records=BATCH_RECORDS) if shown else ()
+                    decode_batch_records(batch, header, max_bytes=BATCH_BYTES, max_records=BATCH_RECORDS)
+                    if shown
+                    else ()
                 ):
                     if record.offset >= start:
                         yield record
 
 
-def _text(data: bytes | None) -> str:
+def _decode_truncated(data: bytes | None) -> str:
     return (data or b"")[: jobs.REPORT_BYTES].decode(errors="replace")

@@ -48,7 +48,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     handler_ms: Amount | None = None
 
 
-def total(parts: Iterable[Figures | None]) -> Figures | None:
+def sum_figures(parts: Iterable[Figures | None]) -> Figures | None:
     """The figures of several processes together; None if none has any."""
     if not (known := [part for part in parts if part is not None]):
         return None
@@ -152,12 +152,12 @@ class Restart(msgspec.Struct, frozen=True, tag="restart"):
 Order = Pause | Scale | Restart
 
 
-def key_of(order: Order) -> bytes:
+def order_record_key(order: Order) -> bytes:
     """The key of the order's record. The newest record of each key counts."""
     return (f"restart/{order.host}" if isinstance(order, Restart) else type(order).__name__.lower()).encode()
 
 
-def order_of(value: bytes | None) -> Order | None:
+def decode_order(value: bytes | None) -> Order | None:
     """The order in a record; None for anything else."""
     with contextlib.suppress(msgspec.DecodeError, UnicodeError, RecursionError):
         order: Order = msgspec.json.decode(value or b"", type=Order)
@@ -165,18 +165,18 @@ def order_of(value: bytes | None) -> Order | None:
     return None
 
 
-def words(text: str) -> str:
+def sanitize_text(text: str) -> str:
     """Any text as it may stand in a report."""
     return re.sub(r"[^ -~]", "?", " ".join(text.split()))[:ERROR_MAX]
 
 
-def job_named(topic: str) -> str | None:
+def job_name_from_topic(topic: str) -> str | None:
     """The program whose reports this topic has."""
     name = topic.removeprefix(STATUS_PREFIX)
     return name if name != topic and NAME.fullmatch(name) else None
 
 
-def job_of(name: str, reports: Iterable[tuple[int, str, str]], now_ms: int) -> Job:
+def job_from_reports(name: str, reports: Iterable[tuple[int, str, str]], now_ms: int) -> Job:
     """The program by its status topic's records: time, key and value, the newest first. Other records are skipped."""
     runners: dict[str, RunnerStatus] = {}
     newest: dict[str, str] = {}
@@ -184,7 +184,7 @@ def job_of(name: str, reports: Iterable[tuple[int, str, str]], now_ms: int) -> J
     for at_ms, key, value in reports:
         host = key.partition("/")[0]
         if host not in newest:
-            if at_ms > now_ms - SHOWN_MS and (status := _status_of(value)) is not None and status.key == key:
+            if at_ms > now_ms - SHOWN_MS and (status := _decode_runner_status(value)) is not None and status.key == key:
                 lost = status.alive and at_ms < now_ms - LOST_MS
                 runners[host] = replace(status, at_ms=at_ms, state="lost" if lost else status.state)
                 newest[host], replaced[host] = key, set()
@@ -194,26 +194,26 @@ def job_of(name: str, reports: Iterable[tuple[int, str, str]], now_ms: int) -> J
         elif replaced[host]:
             # Another run has reported between two reports of this one.
             runners[host] = replace(runners[host], problem="two runners have this name: give each its own --host")
-    return _summed(name, [runners[host] for host in sorted(runners)])
+    return _job_from_runners(name, [runners[host] for host in sorted(runners)])
 
 
-def unknown(name: str, why: str) -> Job:
+def job_with_unknown_state(name: str, why: str) -> Job:
     """A program whose reports cannot be read now."""
     return Job(name=name, state="unknown", running=0, wanted=0, restarts=0, problem=why, runners=[])
 
 
-def _status_of(value: str) -> RunnerStatus | None:
+def _decode_runner_status(value: str) -> RunnerStatus | None:
     with contextlib.suppress(msgspec.DecodeError, UnicodeError, RecursionError):
         return msgspec.json.decode(value, type=RunnerStatus)
     return None
 
 
-def _summed(name: str, runners: list[RunnerStatus]) -> Job:
+def _job_from_runners(name: str, runners: list[RunnerStatus]) -> Job:
     alive = [runner for runner in runners if runner.alive]
     instances = [instance for runner in alive for instance in runner.instances]
     running = sum(instance.state == "running" for instance in instances)
     wanted = sum(runner.wanted for runner in alive) - sum(instance.state == "finished" for instance in instances)
-    problems = [f"{runner.host}: {text}" for runner in runners for text in _problems(runner)]
+    problems = [f"{runner.host}: {text}" for runner in runners for text in _runner_problems(runner)]
     state: JobState = "running" if running >= wanted else "degraded"
     if all(runner.state == "paused" for runner in alive):
         state = "paused" if alive else "stopped"
@@ -225,11 +225,11 @@ def _summed(name: str, runners: list[RunnerStatus]) -> Job:
         restarts=sum(instance.restarts for instance in instances),
         problem=next(iter(problems), ""),
         runners=runners,
-        figures=total(instance.figures for instance in instances),
+        figures=sum_figures(instance.figures for instance in instances),
     )
 
 
-def _problems(runner: RunnerStatus) -> list[str]:
+def _runner_problems(runner: RunnerStatus) -> list[str]:
     if runner.state == "lost":
         return ["the runner has stopped reporting"]
     down = [instance for instance in runner.instances if instance.state in ("failed", "waiting")]

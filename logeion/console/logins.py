@@ -27,24 +27,24 @@ class Logins:
     def __init__(self) -> None:
         self._all: dict[bytes, Login] = {}
 
-    def begin(self, token: str, login: Login, now: float) -> None:
+    def add(self, token: str, login: Login, now: float) -> None:
         """Add a login. At a limit, the user with the most logins loses the oldest one."""
-        self._all = {key: other for key, other in self._all.items() if other.until > now} | {_hashed(token): login}
+        self._all = {key: other for key, other in self._all.items() if other.until > now} | {_hash_token(token): login}
         ((user, count),) = Counter(other.user for other in self._all.values()).most_common(1)
         if count > LOGINS_OF_USER_MAX or len(self._all) > LOGINS_MAX:
             del self._all[next(key for key, other in self._all.items() if other.user == user)]
 
     def find(self, token: str, now: float) -> Login | None:
         """The login of this token, unless it has ended."""
-        login = self._all.get(_hashed(token))
+        login = self._all.get(_hash_token(token))
         return login if login is not None and login.until > now else None
 
-    def end(self, token: str) -> None:
+    def remove(self, token: str) -> None:
         """End the login of this token, if there is one."""
-        self._all.pop(_hashed(token), None)
+        self._all.pop(_hash_token(token), None)
 
 
-def _hashed(token: str) -> bytes:
+def _hash_token(token: str) -> bytes:
     return hashlib.sha256(token.encode(errors="replace")).digest()
 
 
@@ -55,7 +55,7 @@ class Attempts:
         # By address and user (None: all users): the failures, and the times of the last two. The oldest comes first.
         self._failed: dict[tuple[str, str | None], tuple[int, float, float]] = {}
 
-    def begin(self, host: str, user: str, now: float) -> float:
+    def admit_or_delay(self, host: str, user: str, now: float) -> float:
         """Count an attempt and return 0; or else return the seconds until an attempt is allowed."""
         counts, wait_s = {}, 0.0
         for key, (free, longest_s) in (((host, user), OF_USER), ((host, None), OF_ADDRESS)):
@@ -73,7 +73,7 @@ class Attempts:
             del self._failed[next(iter(self._failed))]
         return 0.0
 
-    def succeeded(self, host: str, user: str) -> None:
+    def on_login_succeeded(self, host: str, user: str) -> None:
         """The attempt was right. The address keeps its other failures: they may be guesses at other users."""
         self._failed.pop((host, user), None)
         if (known := self._failed.get((host, None))) is not None:

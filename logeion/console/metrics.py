@@ -15,55 +15,57 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 PIECE = 500
 
 
-def labelled(name: str, samples: Iterable[Sample]) -> Metric:
+def make_labelled_metric(name: str, samples: Iterable[Sample]) -> Metric:
     """The metric of this name in ``metric_table``, with its samples."""
     row = METRICS[name]
     return Metric(name, row.kind, row.doc, samples)
 
 
-def single(name: str, value: float) -> Metric:
+def unlabelled_metric(name: str, value: float) -> Metric:
     """A metric without labels."""
-    return labelled(name, [({}, value)])
+    return make_labelled_metric(name, [({}, value)])
 
 
-def by_label(name: str, values: Mapping[str, float]) -> Metric:
+def one_label_metric(name: str, values: Mapping[str, float]) -> Metric:
     """A metric with one label."""
-    return labelled(name, [({METRICS[name].labels: key}, value) for key, value in values.items()])
+    return make_labelled_metric(name, [({METRICS[name].labels: key}, value) for key, value in values.items()])
 
 
-def pieces(metrics: Iterable[Metric]) -> Iterator[str]:
+def render_in_chunks(metrics: Iterable[Metric]) -> Iterator[str]:
     """The page in pieces of at most ``PIECE`` samples. A metric without samples is left out."""
     for metric in metrics:
         name, samples = metric.name, iter(metric.samples)
-        head = f"# HELP {name} {_escaped(metric.doc)}\n# TYPE {name} {metric.kind}\n"
+        head = f"# HELP {name} {_escape_text(metric.doc)}\n# TYPE {name} {metric.kind}\n"
         while lines := [
-            f"{name}{labels if isinstance(labels, str) else written(labels)} "
-            f"{+value if isinstance(value, int) else _number(value)}\n"
+            f"{name}{labels if isinstance(labels, str) else format_labels(labels)} "
+            f"{+value if isinstance(value, int) else _format_number(value)}\n"
             for labels, value in islice(samples, PIECE)
         ]:
             yield head + "".join(lines)
             head = ""
 
 
-def written(labels: dict[str, str]) -> str:
+def format_labels(labels: dict[str, str]) -> str:
     """Labels as text."""
-    return "{" + ",".join([f"{name}={quoted(value)}" for name, value in labels.items()]) + "}" if labels else ""
+    return (
+        "{" + ",".join([f"{name}={quote_label_value(value)}" for name, value in labels.items()]) + "}" if labels else ""
+    )
 
 
-def of_partition(topic: str, partition: int) -> str:
+def format_partition_labels(topic: str, partition: int) -> str:
     """The labels of a partition as text. A topic's name has no character that needs an escape."""
     return f'{{topic="{topic}",partition="{partition}"}}'
 
 
-def quoted(value: str) -> str:
+def quote_label_value(value: str) -> str:
     """The value of a label as text."""
-    return f'"{_escaped(value, quote=True)}"'
+    return f'"{_escape_text(value, quote=True)}"'
 
 
-def _escaped(text: str, *, quote: bool = False) -> str:
+def _escape_text(text: str, *, quote: bool = False) -> str:
     text = text.replace("\\", "\\\\").replace("\n", "\\n")
     return text.replace('"', '\\"') if quote else text
 
 
-def _number(value: float) -> str:
+def _format_number(value: float) -> str:
     return str(int(value)) if value == int(value) else repr(value)

@@ -19,13 +19,13 @@ NOTE = "run/admin-url"
 TIMEOUT_S = 5.0
 
 
-def note_address(data_dir: Path, url: str) -> None:
+def write_address_file(data_dir: Path, url: str) -> None:
     """Write the note, unless the disk is full."""
     with contextlib.suppress(OSError):
         (data_dir / NOTE).write_text(url)
 
 
-def trouble(data_dir: str, otherwise: str = "") -> str:
+def why_not_ready(data_dir: str, otherwise: str = "") -> str:
     """Why a node in this directory, or directly below it, is not ready. Empty if all are ready."""
     import ssl
 
@@ -34,7 +34,7 @@ def trouble(data_dir: str, otherwise: str = "") -> str:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
-        for url in [note.read_text() or otherwise for note in _find_notes(root, Path(data_dir))] or [otherwise]:
+        for url in [note.read_text() or otherwise for note in _find_address_files(root, Path(data_dir))] or [otherwise]:
             if not url:
                 return f"no node has become ready in {root}"
             scheme, _, address = url.partition("://")
@@ -46,7 +46,7 @@ def trouble(data_dir: str, otherwise: str = "") -> str:
     return ""
 
 
-def _find_notes(root: Path, volume: Path) -> list[Path]:
+def _find_address_files(root: Path, volume: Path) -> list[Path]:
     """The image may keep its data in its own volume despite the variable, or in a volume of Kafka's."""
     places = [(root, NOTE), (root, f"*/{NOTE}"), (volume, NOTE)]
     places += [(Path(folder, SUBFOLDER), NOTE) for folder in (*read_log_dirs(os.environ), *KAFKA_DIRS)]
@@ -58,4 +58,4 @@ def _find_notes(root: Path, volume: Path) -> list[Path]:
 
 
 if __name__ == "__main__":
-    sys.exit((trouble(*sys.argv[1:]) or 0) if len(sys.argv) in (2, 3) else __doc__)
+    sys.exit((why_not_ready(*sys.argv[1:]) or 0) if len(sys.argv) in (2, 3) else __doc__)

@@ -1,6 +1,6 @@
 """The judgement of a consumer group's progress in one partition. Pure.
 
-Commands, the console and the metrics all call ``judge``. The group index supplies the ``History``
+Commands, the console and the metrics all call ``assess_progress``. The group index supplies the ``History``
 (docs/design/groups.md#progress). Without a history, as against Kafka, no partition is stuck or blocked.
 """
 
@@ -32,7 +32,7 @@ class Member(msgspec.Struct, frozen=True, gc=False):
     host: str
 
     @property
-    def is_command(self) -> bool:
+    def is_cli_consumer(self) -> bool:
         """Whether this is ``logeion consume``. Nobody waits for the group of a finished command."""
         return self.client_id == COMMAND_CLIENT
 
@@ -72,7 +72,7 @@ class History(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     behind: bool = False
 
     @property
-    def has_failed(self) -> bool:
+    def members_left_stuck(self) -> bool:
         """Whether the members that have left were stuck."""
         return self.assigned_ms >= LEFT_STUCK_MS or (self.attempts >= ATTEMPTS and self.standstill_ms >= STUCK_MS)
 
@@ -106,7 +106,7 @@ class Verdict(msgspec.Struct, gc=False):
     transaction: str | None = None
 
 
-def judge(
+def assess_progress(
     topic: str,
     partition: int,
     committed: int | None,
@@ -129,8 +129,10 @@ def judge(
         verdict.progress = "no_consumer" if verdict.deleted_unread and not has_consumer else "caught_up"
     elif not has_consumer:
         verdict.progress = "no_consumer"
-        verdict.standstill_ms = history.standstill_ms if history.has_failed and not history.at_transaction else 0
-    elif history.assigned_ms >= STUCK_MS or history.has_failed:
+        verdict.standstill_ms = (
+            history.standstill_ms if history.members_left_stuck and not history.at_transaction else 0
+        )
+    elif history.assigned_ms >= STUCK_MS or history.members_left_stuck:
         verdict.progress = "blocked" if history.at_transaction else "stuck"
         verdict.standstill_ms = history.standstill_ms
     else:
@@ -156,7 +158,7 @@ class GroupVerdicts(msgspec.Struct, frozen=True):
     absent_ms: int = 0
 
 
-def add_up(verdicts: Sequence[Verdict]) -> Totals:
+def sum_progress(verdicts: Sequence[Verdict]) -> Totals:
     """The totals of these partitions."""
     states: list[State] = [verdict.progress for verdict in verdicts]
     lags = [verdict.lag for verdict in verdicts]

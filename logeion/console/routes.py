@@ -32,14 +32,14 @@ class Call(msgspec.Struct, frozen=True):
     content: bytes = b""
     caller: Caller = Caller()
 
-    def query(self, shape: type[Shape]) -> Shape:
+    def parse_query(self, shape: type[Shape]) -> Shape:
         """The query's parameters as this Struct. Raises ``HttpError``."""
         try:
             return msgspec.convert(dict(self.parameters), shape, strict=False)
         except msgspec.ValidationError as error:
             raise HttpError(400, f"bad query: {error}".replace("`$.", "`")) from error
 
-    def body(self, shape: type[Shape]) -> Shape:
+    def parse_body(self, shape: type[Shape]) -> Shape:
         """The JSON body as this Struct. Raises ``HttpError``."""
         try:
             return msgspec.json.decode(self.content or b"{}", type=shape)
@@ -86,5 +86,5 @@ class Users(Protocol):
     def user_of(self, login: str) -> str:
         """The user who has this login; empty if the login has ended."""
 
-    def access(self, caller: Caller) -> dict[str, object]:
+    def access_info(self, caller: Caller) -> dict[str, object]:
         """The fields of ``/api/access`` about logins and rights."""

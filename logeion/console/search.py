@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from logeion.log.reading.view import ByteRange
 from logeion.wire.batch import BatchHeader, read_header, verify_crc
 from logeion.wire.errors import LogeionError, OversizedError
-from logeion.wire.records import Record, batch_records
+from logeion.wire.records import Record, decode_batch_records
 
 from .contains import has_hex, has_text
 from .fields import has_field
@@ -32,17 +32,17 @@ Whole = tuple[bytes, bytes | None]
 """A key or value, and the header that may name its schema."""
 
 
-def search(batch_at: BatchAt, fate: Fate, wanted: Search, found: Found | None = None) -> Found:
+def search_records(batch_at: BatchAt, fate: Fate, wanted: Search, found: Found | None = None) -> Found:
     """Search until the limit, the budget or the offsets are used up. Raises what ``batch_at`` raises, ``OSError``.
 
     After an error of ``batch_at``, another call with the same ``found`` goes on from there.
     """
     found = found or Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field), by_text=True)
     budget = BUDGET * wanted.share
-    while found.low < found.high and not _is_full(found, wanted) and budget > 0:
+    while found.low < found.high and not _has_reached_limit(found, wanted) and budget > 0:
         batch = _last_batch(batch_at, found.low, found.high) if wanted.backward else batch_at(found.low)
         if batch is None:
-            _passed(found, wanted, found.low, found.high)
+            _mark_range_searched(found, wanted, found.low, found.high)
             break
         try:
             budget -= BATCH_COST + _search_batch(batch, fate, wanted, found)
@@ -51,7 +51,7 @@ def search(batch_at: BatchAt, fate: Fate, wanted: Search, found: Found | None = 
     return found
 
 
-def _is_full(found: Found, wanted: Search) -> bool:
+def _has_reached_limit(found: Found, wanted: Search) -> bool:
     undecided = len(found.undecided)
     return len(found.records) - undecided >= wanted.limit or 0 < wanted.undecided_max <= undecided
 
@@ -59,17 +59,17 @@ def _is_full(found: Found, wanted: Search) -> bool:
 def _last_batch(batch_at: BatchAt, low: int, high: int) -> ByteRange | None:
     """The last batch with offsets in this range. Compaction may have left a gap of any length before ``high``."""
 
-    def too_late(offset: int) -> bool:
+    def is_past_range(offset: int) -> bool:
         batch = batch_at(offset)
         if batch is not None:
             batch.release()
         return batch is None or batch.first_offset >= high
 
-    end = low + bisect.bisect_left(range(low, high), True, key=too_late) if too_late(high - 1) else high
+    end = low + bisect.bisect_left(range(low, high), True, key=is_past_range) if is_past_range(high - 1) else high
     return batch_at(end - 1) if end > low else None
 
 
-def _passed(found: Found, wanted: Search, first: int, end: int) -> None:
+def _mark_range_searched(found: Found, wanted: Search, first: int, end: int) -> None:
     if wanted.backward:
         found.high = max(found.low, min(found.high, first))
     else:
@@ -80,29 +80,29 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
     """Add the batch's matching records; returns the cost."""
     header = read_header(batch.file.read(min(batch.size, 128), batch.position))
     try:
-        records = unpack(_whole(batch), header)
+        records = decode_batch(_read_whole_batch(batch), header)
     except LogeionError as error:
         offset = header.base_offset if wanted.backward else header.last_offset
         note = f"offsets {header.base_offset} to {header.last_offset} cannot be shown: {error}"
         found.records.append(
             ShownRecord(partition=wanted.partition, offset=offset, timestamp=header.max_timestamp, note=note)
         )
-        _passed(found, wanted, header.base_offset, header.next_offset)
+        _mark_range_searched(found, wanted, header.base_offset, header.next_offset)
         return BUDGET
     transaction = fate(batch, header) if header.is_transactional else ""
     cost = 0
     for record in reversed(records) if wanted.backward else records:
-        cost += RECORD_COST + HEADER_COST * len(record.headers) + sum(map(len, parts_of(record)))
+        cost += RECORD_COST + HEADER_COST * len(record.headers) + sum(map(len, searchable_parts(record)))
         if not found.low <= record.offset < found.high:
             continue
         if not (wanted.contains or wanted.field) or (not header.is_control and may_match(record, wanted)):
-            visible = _shown_record(record, header, transaction, wanted)
-            visible = _with_whole(visible, record, wanted, found) if wanted.whole_bytes else visible
-            undecided = bool(wanted.undecided_max) and not shows_text(record, wanted)
+            visible = _format_record(record, header, transaction, wanted)
+            visible = _attach_raw_bytes(visible, record, wanted, found) if wanted.whole_bytes else visible
+            undecided = bool(wanted.undecided_max) and not record_contains_text(record, wanted)
             lacks_room = any(part and part.problem for part in (visible.key, visible.value))
             if lacks_room and found.records and (wanted.field or undecided or found.undecided):
                 # This record is the first of the next search.
-                _passed(found, wanted, record.offset + 1, record.offset)
+                _mark_range_searched(found, wanted, record.offset + 1, record.offset)
                 return BUDGET
             if undecided and lacks_room:
                 found.too_large += 1
@@ -110,21 +110,21 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
                 found.records.append(visible)
                 found.undecided += [record.offset] * undecided
         found.searched += 1
-        if _is_full(found, wanted):
-            _passed(found, wanted, record.offset, record.offset + 1)
+        if _has_reached_limit(found, wanted):
+            _mark_range_searched(found, wanted, record.offset, record.offset + 1)
             return cost
-    _passed(found, wanted, header.base_offset, header.next_offset)
+    _mark_range_searched(found, wanted, header.base_offset, header.next_offset)
     return cost
 
 
-def shows_text(record: Record, wanted: Search) -> bool:
+def record_contains_text(record: Record, wanted: Search) -> bool:
     """Whether the record has the text ``contains``, as far as that is known without its schemas."""
-    text, parts = wanted.contains, parts_of(record)
+    text, parts = wanted.contains, searchable_parts(record)
     if any(has_text(part, text) for part in parts):
         return True
     as_hex = {place for place, part in enumerate(parts) if has_hex(part, text)}
     if as_hex and wanted.undecided_max:
-        as_hex -= {place for place, whole in enumerate(framed(record)) if whole}
+        as_hex -= {place for place, whole in enumerate(schema_framed_parts(record)) if whole}
     return bool(as_hex) or (
         ": " in text and any(has_text(b": ".join(parts[at : at + 2]), text) for at in range(2, len(parts), 2))
     )
@@ -132,39 +132,43 @@ def shows_text(record: Record, wanted: Search) -> bool:
 
 def may_match(record: Record, wanted: Search) -> bool:
     """Whether the record passes the filters, or may pass them when the node that asks has decoded it."""
-    if wanted.contains and not (wanted.undecided_max and any(framed(record))) and not shows_text(record, wanted):
+    if (
+        wanted.contains
+        and not (wanted.undecided_max and any(schema_framed_parts(record)))
+        and not record_contains_text(record, wanted)
+    ):
         return False
     if not wanted.field or has_field(record.value or b"", wanted.field, wanted.equals):
         return True
-    return bool(wanted.whole_bytes) and framed(record)[1] is not None
+    return bool(wanted.whole_bytes) and schema_framed_parts(record)[1] is not None
 
 
-def framed(record: Record) -> tuple[Whole | None, Whole | None]:
+def schema_framed_parts(record: Record) -> tuple[Whole | None, Whole | None]:
     """The key and the value, each with its header, as far as they may name a schema."""
     from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER
 
-    def whole(data: bytes | None, header: bytes | None) -> Whole | None:
+    def part_if_framed(data: bytes | None, header: bytes | None) -> Whole | None:
         return None if data is None or (header is None and (data[:1] != b"\0" or len(data) < 5)) else (data, header)
 
     headers = dict(record.headers)
-    return whole(record.key, headers.get(KEY_HEADER)), whole(record.value, headers.get(VALUE_HEADER))
+    return part_if_framed(record.key, headers.get(KEY_HEADER)), part_if_framed(record.value, headers.get(VALUE_HEADER))
 
 
-def _whole(batch: ByteRange) -> memoryview:
+def _read_whole_batch(batch: ByteRange) -> memoryview:
     if batch.size > BATCH_BYTES_MAX:
         raise OversizedError(f"the batch has {batch.size} bytes; use `logeion consume`")
     return memoryview(batch.read())
 
 
-def unpack(data: memoryview, header: BatchHeader) -> list[Record]:
+def decode_batch(data: memoryview, header: BatchHeader) -> list[Record]:
     """The records of a batch, within limits. Raises ``LogeionError``."""
     verify_crc(data, header, 0)
-    return batch_records(
+    return decode_batch_records(
         data, header, max_bytes=BATCH_BYTES_MAX, max_records=BATCH_RECORDS_MAX, max_headers=BATCH_HEADERS_MAX
     )
 
 
-def parts_of(record: Record) -> list[bytes]:
+def searchable_parts(record: Record) -> list[bytes]:
     """The bytes of the key, of the value, and of each header's name and value."""
     parts = [record.key or b"", record.value or b""]
     for name, value in record.headers:
@@ -172,7 +176,7 @@ def parts_of(record: Record) -> list[bytes]:
     return parts
 
 
-def _shown_record(record: Record, header: BatchHeader, transaction: str, wanted: Search) -> ShownRecord:
+def _format_record(record: Record, header: BatchHeader, transaction: str, wanted: Search) -> ShownRecord:
     if header.is_control:
         verb = "commits" if (record.key or b"")[2:4] == b"\0\1" else "aborts"
         note = f"producer {header.producer_id} {verb} its transaction"
@@ -183,18 +187,20 @@ def _shown_record(record: Record, header: BatchHeader, transaction: str, wanted:
         partition=wanted.partition,
         offset=record.offset,
         timestamp=record.timestamp,
-        key=shown(record.key, wanted.cut),
-        value=shown(record.value, wanted.cut),
-        headers=[(name[:cut].encode(errors="replace").decode(), shown(value, cut)) for name, value in headers],
+        key=format_bytes_preview(record.key, wanted.cut),
+        value=format_bytes_preview(record.value, wanted.cut),
+        headers=[
+            (name[:cut].encode(errors="replace").decode(), format_bytes_preview(value, cut)) for name, value in headers
+        ],
         more_headers=len(record.headers) - len(headers),
         transaction=transaction,
     )
 
 
-def _with_whole(visible: ShownRecord, record: Record, wanted: Search, found: Found) -> ShownRecord:
+def _attach_raw_bytes(visible: ShownRecord, record: Record, wanted: Search, found: Found) -> ShownRecord:
     """The record with the bytes that a schema registry may be able to decode."""
 
-    def with_whole(part: Shown | None, whole: Whole | None) -> Shown | None:
+    def attach_to_part(part: Shown | None, whole: Whole | None) -> Shown | None:
         if part is None or whole is None:
             return part
         size = len(whole[0]) + len(whole[1] or b"")
@@ -203,11 +209,11 @@ def _with_whole(visible: ShownRecord, record: Record, wanted: Search, found: Fou
         found.whole_bytes += size
         return replace(part, whole=whole)
 
-    key, value = framed(record)
-    return replace(visible, key=with_whole(visible.key, key), value=with_whole(visible.value, value))
+    key, value = schema_framed_parts(record)
+    return replace(visible, key=attach_to_part(visible.key, key), value=attach_to_part(visible.value, value))
 
 
-def shown(data: bytes | None, cut: int) -> Shown | None:
+def format_bytes_preview(data: bytes | None, cut: int) -> Shown | None:
     """The first ``cut`` bytes for a person."""
     if data is None:
         return None

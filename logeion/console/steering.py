@@ -72,7 +72,7 @@ class ActorDetail(ActorRow, frozen=True, kw_only=True):
     memory: int | None = None
 
     @property
-    def troubled(self) -> bool:
+    def has_problems(self) -> bool:
         """Whether the actor has a problem, or has failed before."""
         return bool(self.state != "running" or self.cause or self.last_error)
 
@@ -184,20 +184,20 @@ class Lines(msgspec.Struct, frozen=True):
 class Steering(Protocol):
     """One node, which answers for the whole cluster. The methods raise ``HttpError``."""
 
-    async def tree(self, match: str, limit: int) -> Tree:
+    async def actor_tree(self, match: str, limit: int) -> Tree:
         """All processes, and for each node up to ``limit`` other actors with ``match`` in their ids, troubled first."""
 
-    async def show(self, target: str) -> ActorDetail:
+    async def describe_actor(self, target: str) -> ActorDetail:
         """One actor."""
 
-    async def lines(self, target: str, after_us: int, *, trace: bool) -> Lines:
+    async def read_log_or_trace(self, target: str, after_us: int, *, trace: bool) -> Lines:
         """An actor's log or trace. A trace begins with the first call, and ends a few seconds after the last call."""
 
-    async def act(self, order: Order, *, chaos: bool) -> Fault:
+    async def execute_order(self, order: Order, *, chaos: bool) -> Fault:
         """Carry out the order."""
 
     async def stop_node(self, order: NodeOrder) -> None:
         """Pass the order to its node. Does not wait for the node's end."""
 
-    def chaos(self) -> Chaos:
+    def list_faults(self) -> Chaos:
         """The faults that this node knows."""

@@ -25,38 +25,38 @@ class _OneActor(msgspec.Struct):
 def steering_routes(steering: Steering) -> list[Route]:
     """The routes; docs/reference/http-api.md describes them."""
 
-    async def tree(call: Call) -> object:
-        query = call.query(_TreeQuery)
-        return await steering.tree(query.match, query.limit)
+    async def get_actor_tree(call: Call) -> object:
+        query = call.parse_query(_TreeQuery)
+        return await steering.actor_tree(query.match, query.limit)
 
-    async def show(call: Call) -> object:
-        return await steering.show(call.query(_OneActor).target)
+    async def get_actor(call: Call) -> object:
+        return await steering.describe_actor(call.parse_query(_OneActor).target)
 
-    async def lines(call: Call, *, trace: bool) -> object:
-        asked = call.query(_OneActor)
-        return await steering.lines(asked.target, asked.after_us, trace=trace)
+    async def get_log_or_trace(call: Call, *, trace: bool) -> object:
+        asked = call.parse_query(_OneActor)
+        return await steering.read_log_or_trace(asked.target, asked.after_us, trace=trace)
 
-    async def faults(call: Call) -> object:
-        return steering.chaos()
+    async def get_faults(call: Call) -> object:
+        return steering.list_faults()
 
-    async def act(call: Call, *, chaos: bool) -> object:
-        order, verbs = call.body(Order), CHAOS_VERBS if chaos else ACTOR_VERBS
+    async def execute_order(call: Call, *, chaos: bool) -> object:
+        order, verbs = call.parse_body(Order), CHAOS_VERBS if chaos else ACTOR_VERBS
         if order.verb not in verbs:
             raise HttpError(400, f"this route cannot {order.verb}", f"its verbs are {', '.join(verbs)}")
-        return await steering.act(order, chaos=chaos)
+        return await steering.execute_order(order, chaos=chaos)
 
     async def stop_node(call: Call) -> object:
-        order = call.body(NodeOrder)
+        order = call.parse_body(NodeOrder)
         await steering.stop_node(order)
         return order
 
     return [
         Route("/api/node", Need.WRITE, stop_node),
-        Route("/api/tree", Need.READ, tree),
-        Route("/api/actor", Need.READ, show),
-        Route("/api/actor", Need.WRITE, partial(act, chaos=False)),
-        Route("/api/actor/log", Need.RECORDS, partial(lines, trace=False)),
-        Route("/api/actor/trace", Need.RECORDS, partial(lines, trace=True)),
-        Route("/api/chaos", Need.READ, faults),
-        Route("/api/chaos", Need.WRITE, partial(act, chaos=True)),
+        Route("/api/tree", Need.READ, get_actor_tree),
+        Route("/api/actor", Need.READ, get_actor),
+        Route("/api/actor", Need.WRITE, partial(execute_order, chaos=False)),
+        Route("/api/actor/log", Need.RECORDS, partial(get_log_or_trace, trace=False)),
+        Route("/api/actor/trace", Need.RECORDS, partial(get_log_or_trace, trace=True)),
+        Route("/api/chaos", Need.READ, get_faults),
+        Route("/api/chaos", Need.WRITE, partial(execute_order, chaos=True)),
     ]

@@ -20,21 +20,21 @@ PATIENCE_S, STALE_S = 0.2, 6.0
 
 
 @functools.lru_cache(maxsize=1)
-def _gate(loop: asyncio.AbstractEventLoop) -> asyncio.Lock:
+def _time_slice_lock(loop: asyncio.AbstractEventLoop) -> asyncio.Lock:
     return asyncio.Lock()
 
 
-async def next_turn() -> None:
+async def wait_for_time_slice() -> None:
     """Wait for a turn of the loop in which no other request works."""
-    async with _gate(asyncio.get_running_loop()):
+    async with _time_slice_lock(asyncio.get_running_loop()):
         await asyncio.sleep(0)
 
 
-async def mapped(make: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
+async def map_in_time_slices(make: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
     """``make`` of each item, piece by piece. The items are listed first, so their container may change meanwhile."""
     listed, results = list(items), list[Result]()
     for at in range(0, len(listed), PIECE):
-        await next_turn()
+        await wait_for_time_slice()
         results += map(make, listed[at : at + PIECE])
     return results
 
@@ -55,26 +55,26 @@ class Recent(Generic[Result]):
         if last is not None and loop.time() < self._good_until:
             return last
         if self._asking is None or self._asking.done():
-            self._asking = loop.create_task(self._renew(loop))
-            self._asking.add_done_callback(retrieve)
+            self._asking = loop.create_task(self._refresh(loop))
+            self._asking.add_done_callback(retrieve_exception)
         asking = self._asking
         await asyncio.wait([asking], timeout=None if last is None else PATIENCE_S)
         return asking.result() if last is None or asking.done() else last
 
-    async def _renew(self, loop: asyncio.AbstractEventLoop) -> Result:
+    async def _refresh(self, loop: asyncio.AbstractEventLoop) -> Result:
         began = loop.time()
         result = self._last = await self._ask()
         self._good_until = loop.time() + min(max(REST * (loop.time() - began), REST_MIN_S), REST_MAX_S)
         if self._expiry is not None:
             self._expiry.cancel()
-        self._expiry = loop.call_later(STALE_S, self._forget)
+        self._expiry = loop.call_later(STALE_S, self._clear_cached_result)
         return result
 
-    def _forget(self) -> None:
+    def _clear_cached_result(self) -> None:
         self._last = None
 
 
-def retrieve(task: asyncio.Task[Result]) -> None:
+def retrieve_exception(task: asyncio.Task[Result]) -> None:
     """Take the error of a shared task, whose callers may all have left. An error that is never taken would end Node."""
     if not task.cancelled():
         task.exception()

@@ -18,12 +18,12 @@ ENVIRONMENT = "LOGEION_ADMIN_TOKEN"
 _FORM = re.compile(r"[A-Za-z0-9._~+/=-]{16,512}")
 
 
-def derived(secret: bytes, name: str) -> str:
+def derive_token(secret: bytes, name: str) -> str:
     """The token of this name that belongs to a secret."""
     return hmac.digest(secret, f"logeion {name}".encode(), "sha256")[:16].hex()
 
 
-def read(path: Path) -> str:
+def read_token_file(path: Path) -> str:
     """The token in a file; empty if the file cannot be read or holds no token."""
     try:
         with open(path, "rb", 0, opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
@@ -33,17 +33,17 @@ def read(path: Path) -> str:
     return text if _FORM.fullmatch(text) else ""
 
 
-def keep(data_dir: Path, token: str) -> None:
+def write_token_files(data_dir: Path, token: str) -> None:
     """Write the admin token and its read token, for this user alone. Raises ``OSError``."""
-    for name, text in ((ADMIN, token), (READ, derived(token.encode(), READ))):
+    for name, text in ((ADMIN, token), (READ, derive_token(token.encode(), READ))):
         path = data_dir / name
-        if read(path) != text or path.stat().st_mode & 0o077:
+        if read_token_file(path) != text or path.stat().st_mode & 0o077:
             path.unlink(missing_ok=True)
             with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
                 file.write(text + "\n")
 
 
-def find(data_dir: str, host: str, port: int) -> str:
+def find_token(data_dir: str, host: str, port: int) -> str:
     """The token that a command sends to the admin HTTP at this address; empty if there is none.
 
     That is ``$LOGEION_ADMIN_TOKEN``, else the admin token in ``data_dir``. A broker names both the directory and the
@@ -58,5 +58,5 @@ def find(data_dir: str, host: str, port: int) -> str:
             family, kind, _, _, address = socket.getaddrinfo(host, 0, flags=socket.AI_NUMERICHOST)[0]
             with socket.socket(family, kind) as probe:
                 probe.bind(address)
-            return read(Path(data_dir, ADMIN))
+            return read_token_file(Path(data_dir, ADMIN))
     return ""

@@ -93,13 +93,13 @@ class View(Protocol):
     def actors(self) -> list[ActorRow]:
         """All actors of this host, the supervisor first."""
 
-    def unready(self) -> list[str]:
+    def not_ready_reasons(self) -> list[str]:
         """The reasons why clients cannot be served; empty when they can."""
 
-    async def out_of_sync(self) -> list[str]:
+    async def out_of_sync_reasons(self) -> list[str]:
         """The reasons why this node's replicas or vote could not stand in for another node's; empty when they could."""
 
-    def cluster(self) -> ClusterRow:
+    def cluster_state(self) -> ClusterRow:
         """The cluster's state according to the metadata log."""
 
     def metrics(self) -> list[Metric]:

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from .options import CellType, Options, shown
+from .options import CellType, Options, format_cell_preview
 
 T = TypeVar("T")
 
@@ -80,21 +80,21 @@ class Cells:
             if given:
                 self.known[option] = given
 
-    def notes(self) -> list[str]:
+    def assumption_notes(self) -> list[str]:
         """What the conversions have assumed."""
         notes = [note for column, note in self._borrowed.items() if column not in self._marked]
         if self._latest is not None:
             day, text = self._latest
             notes.append(
-                f"years of two digits are read as {FIRST_YEAR} to {FIRST_YEAR + 99}, so {shown(text)} is {day}; "
+                f"years of two digits are read as {FIRST_YEAR} to {FIRST_YEAR + 99}, so {format_cell_preview(text)} is {day}; "
                 "--first-year 1930 would read them as 1930 to 2029"
             )
         if self._truncated:
-            notes.append(f"times are truncated to microseconds, such as {shown(self._truncated)}")
+            notes.append(f"times are truncated to microseconds, such as {format_cell_preview(self._truncated)}")
         return notes
 
-    def column(self, kind: CellType, column: str, cells: Sequence[str]) -> list[Any]:
-        """The values of many cells without line ends, as ``converter`` gives them, but faster. Raises CellError."""
+    def convert_column(self, kind: CellType, column: str, cells: Sequence[str]) -> list[Any]:
+        """The values of many cells without line ends, as ``make_converter`` gives them, but faster. Raises CellError."""
         text, mark = "\n".join(cells) + "\n", self.known.get("--decimal")
         if kind in ("integer", "number") and _INTEGERS.fullmatch(text):
             return list(map(int if kind == "integer" else Decimal, cells))
@@ -107,22 +107,22 @@ class Cells:
                 moments = list(map(datetime.fromisoformat, cells))
                 if kind == "datetime" or all(moment.tzinfo for moment in moments):
                     return moments
-        convert = self.converter(kind, column)
+        convert = self.make_converter(kind, column)
         values = {cell: convert(cell) for cell in dict.fromkeys(cells)}
         return [values[cell] for cell in cells]
 
-    def converter(self, kind: CellType, column: str) -> Callable[[str], Any]:
+    def make_converter(self, kind: CellType, column: str) -> Callable[[str], Any]:
         """A function from a cell to its value. It raises CellError."""
         parsers: dict[str, Callable[[str], Any]] = {
-            "integer": lambda text: self._integer(text, column),
-            "number": lambda text: self._number(text, column),
+            "integer": lambda text: self._parse_integer(text, column),
+            "number": lambda text: self._parse_number(text, column),
             "boolean": lambda text: _BOOLEANS[text],
-            "date": self._date,
-            "time": _time,
-            "datetime": self._datetime,
-            "timestamp": self._timestamp,
+            "date": self._parse_date,
+            "time": _parse_time,
+            "datetime": self._parse_datetime,
+            "timestamp": self._parse_timestamp,
         }
-        parse = _json if kind == "json" else parsers[kind]
+        parse = _parse_json if kind == "json" else parsers[kind]
 
         def convert(cell: str) -> Any:
             if not (text := cell.strip()) or text in self._options.nulls:
@@ -147,7 +147,7 @@ class Cells:
 
         return convert
 
-    def _chosen(self, option: str, readings: dict[str, T]) -> T:
+    def _resolve_ambiguity(self, option: str, readings: dict[str, T]) -> T:
         """The reading that fits the rest of the file. ``readings`` has them by the option's value."""
         if not readings:
             raise ValueError
@@ -166,7 +166,7 @@ class Cells:
             raise AmbiguousError(f"may be {first} or {second}", f"add {option} {choice} or {option} {other}")
         return first
 
-    def _number(self, text: str, column: str) -> Decimal:
+    def _parse_number(self, text: str, column: str) -> Decimal:
         if text.isascii() and text.isdigit():
             return Decimal(text)
         if found := _CURRENCY.search(text):
@@ -182,27 +182,27 @@ class Cells:
             for mark, pattern in _NUMBERS.items()
             if (found := pattern.fullmatch(digits))
         }
-        number = self._chosen("--decimal", readings)
+        number = self._resolve_ambiguity("--decimal", readings)
         if len(readings) == 1 or self._options.decimal:
             self._marked.add(column)
         elif readings["."] != readings[","] and column not in self._borrowed:
             self._borrowed[column] = (
-                f"column {shown(column)}: {shown(text)} is read as {number}, by the decimal mark of another column; "
+                f"column {format_cell_preview(column)}: {format_cell_preview(text)} is read as {number}, by the decimal mark of another column; "
                 f"if that is wrong, keep the column as text: --type '{column}=text'"
             )
         if abs(number.adjusted()) > 307:  # a reader of JSON would make it infinite, or zero
             raise ValueError
         return number
 
-    def _integer(self, text: str, column: str) -> int:
-        number = self._number(text, column)
+    def _parse_integer(self, text: str, column: str) -> int:
+        number = self._parse_number(text, column)
         if number != (whole := int(number)):
             raise ValueError
         if number.adjusted() >= max(11, len(number.as_tuple().digits)):
             raise CellError("has lost its last digits in a spreadsheet", "export the column as text")
         return whole
 
-    def _day(self, text: str) -> date:
+    def _parse_date_part(self, text: str) -> date:
         if re.fullmatch(r"(?:19|2[01]|99)[0-9]{6}", text):
             return date.fromisoformat(text)
         if (found := _DATE.fullmatch(text)) is None:
@@ -210,29 +210,31 @@ class Cells:
         first, mark, second, third = found.groups()
         given = self._options.date_order
         if len(first) == 4 and first.isdigit():
-            return _in_order("ymd", first, second, third)
+            return _date_from_ordered_parts("ymd", first, second, third)
         if len(third) != 4:
             if given is None:
                 raise CellError("has no year of four digits", "add --date-order dmy, mdy or ymd")
-            day = _in_order(given, first, second, third, first_year=self._options.first_year or FIRST_YEAR)
+            day = _date_from_ordered_parts(
+                given, first, second, third, first_year=self._options.first_year or FIRST_YEAR
+            )
             if self._options.first_year is None and (self._latest is None or day > self._latest[0]):
                 self._latest = day, text
             return day
         if not (first + second).isdigit():
-            return _in_order("dmy" if first.isdigit() else "mdy", first, second, third)
+            return _date_from_ordered_parts("dmy" if first.isdigit() else "mdy", first, second, third)
         readings = {}
         for order in ("dmy",) if mark == "." and given is None else ("dmy", "mdy"):
             with suppress(ValueError):
-                readings[order] = _in_order(order, first, second, third)
+                readings[order] = _date_from_ordered_parts(order, first, second, third)
         # No country writes the month first with points. So such a date says nothing about those with slashes.
-        return readings["dmy"] if mark == "." and given is None else self._chosen("--date-order", readings)
+        return readings["dmy"] if mark == "." and given is None else self._resolve_ambiguity("--date-order", readings)
 
-    def _date(self, text: str) -> date | None:
-        if (moment := self._as_written(text)) is not None and moment.time() != time():
+    def _parse_date(self, text: str) -> date | None:
+        if (moment := self._parse_datetime_as_written(text)) is not None and moment.time() != time():
             raise CellError("has a time of day", "give the column the type datetime or timestamp")
         return moment and moment.date()
 
-    def _as_written(self, text: str) -> datetime | None:
+    def _parse_datetime_as_written(self, text: str) -> datetime | None:
         if (found := _MOMENT.fullmatch(text)) is None:
             raise ValueError
         day, *clock, offset = found.groups()
@@ -243,14 +245,14 @@ class Cells:
             digits = offset[1:].replace(":", "") if offset[0] in "+-" else "0"
             shift = timedelta(hours=int(digits[:2]), minutes=int(digits[2:] or 0))
             zone = timezone(-shift if offset[0] == "-" else shift)
-        return datetime.combine(self._day(day), _clock(*clock) if clock[0] else time(), zone)
+        return datetime.combine(self._parse_date_part(day), _time_from_parts(*clock) if clock[0] else time(), zone)
 
-    def _datetime(self, text: str) -> datetime | None:
-        moment = self._as_written(text)
+    def _parse_datetime(self, text: str) -> datetime | None:
+        moment = self._parse_datetime_as_written(text)
         return moment.astimezone(UTC) if moment and moment.tzinfo else moment
 
-    def _timestamp(self, text: str) -> datetime | None:
-        moment = self._datetime(text)
+    def _parse_timestamp(self, text: str) -> datetime | None:
+        moment = self._parse_datetime(text)
         if moment is None or moment.tzinfo:
             return moment
         if (zone := self._options.time_zone) is None:
@@ -263,7 +265,7 @@ class Cells:
         return local.astimezone(UTC)
 
 
-def _in_order(order: str, *parts: str, first_year: int = FIRST_YEAR) -> date:
+def _date_from_ordered_parts(order: str, *parts: str, first_year: int = FIRST_YEAR) -> date:
     year, month, day = (parts[order.index(letter)] for letter in "ymd")
     if len(year) not in (2, 4):
         raise ValueError
@@ -271,20 +273,20 @@ def _in_order(order: str, *parts: str, first_year: int = FIRST_YEAR) -> date:
     return date(whole, _MONTHS.get(month) or int(month), int(day))
 
 
-def _clock(hour: str, minute: str, second: str | None, fraction: str | None, half: str | None) -> time:
+def _time_from_parts(hour: str, minute: str, second: str | None, fraction: str | None, half: str | None) -> time:
     if half and not 1 <= int(hour) <= 12:
         raise ValueError
     hours = int(hour) % 12 + 12 * (half == "pm") if half else int(hour)
     return time(hours, int(minute), int(second or 0), int((fraction or "").ljust(6, "0")))
 
 
-def _time(text: str) -> time:
+def _parse_time(text: str) -> time:
     if (found := _TIME.fullmatch(text) or re.fullmatch(r"([0-9]{2})([0-9]{2})([0-9]{2})()()", text)) is None:
         raise ValueError
-    return _clock(*found.groups())
+    return _time_from_parts(*found.groups())
 
 
-def _json(text: str) -> msgspec.Raw:
+def _parse_json(text: str) -> msgspec.Raw:
     try:
         return msgspec.Raw(msgspec.json.format(text.encode(), indent=-1))
     except msgspec.DecodeError as cause:

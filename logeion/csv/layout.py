@@ -8,8 +8,8 @@ from collections.abc import Iterable
 from itertools import pairwise
 from typing import NamedTuple
 
-from .options import CsvError, Options, folded, shown
-from .records import Record, is_dashed, split
+from .options import CsvError, Options, format_cell_preview, normalize_column_name
+from .records import Record, is_divider_line, split_into_records
 
 SEPARATORS = ",;\t|"
 # A number, a date or a time in any spelling. Such a cell is hardly the name of a column.
@@ -44,14 +44,14 @@ def find_layout(lines: list[str], last: bool, options: Options) -> Layout | None
     given = options.separator or declared
     if lines and not (given or options.columns or options.header_row) and _HTML.match(lines[0]):
         raise CsvError("the file is HTML or XML", "save it as CSV; if it is CSV, name its --separator")
-    boxed = given in (None, "|") and _is_boxed(lines)
+    boxed = given in (None, "|") and _is_ascii_table(lines)
     quotes = not (boxed or options.no_quotes)
     first_row = options.header_row or 1 + bool(declared)
     tables = {
-        separator: _select_rows(split(lines, separator, quotes, last), first_row, options, boxed=boxed)
+        separator: _select_rows(split_into_records(lines, separator, quotes, last), first_row, options, boxed=boxed)
         for separator in ("|" if boxed else given or SEPARATORS)
     }
-    separator = _separator(tables, options)
+    separator = _detect_separator(tables, options)
     if not (rows := tables[separator]):
         return None
     header, names = _find_column_names(rows, options, boxed=boxed, separator_given=bool(given))
@@ -83,13 +83,13 @@ def _find_column_names(rows: Rows, options: Options, *, boxed: bool, separator_g
     """The number of the header's row, or 0, and the names of the columns. Raises CsvError."""
     if options.columns:
         return options.header_row or 0, ["", *options.columns, ""] if boxed else list(options.columns)
-    header = options.header_row or _header(rows, options)
+    header = options.header_row or _detect_header_row(rows, options)
     if header not in rows:
         raise CsvError(f"row {header} is empty", "--header-row takes the row with the names of the columns")
     names = [" ".join(name.split()) if "\n" in name else name for name in rows[header].cells]
     if len(names) == 1 and not separator_given and "  " in names[0] and '"' not in rows[header].text:
         raise CsvError(
-            f"row {header}: only spaces divide {shown(names[0])}",
+            f"row {header}: only spaces divide {format_cell_preview(names[0])}",
             "save the file with separators; if it has one column, add --separator ,",
         )
     return header, names
@@ -115,43 +115,45 @@ def _list_doubts(rows: Rows, header: int, names: list[str], options: Options, *,
     for rare in _RARE_SEPARATORS if len(names) == 1 and not separator_given else ():
         if all(rare in record.text for record in rows.values()):
             doubts.append(f"read as one column; if {rare!r} divides the cells, name it as the --separator")
-    guessed = not (options.columns or options.header_row or _has_wanted(rows[header], options))
-    if guessed and (later := _later_header(rows, header)) is not None:
+    guessed = not (options.columns or options.header_row or _has_expected_columns(rows[header], options))
+    if guessed and (later := _find_later_header(rows, header)) is not None:
         doubts.append(f"row {header} is read as the header; if row {later} is the header, add --header-row {later}")
     return doubts
 
 
-def _is_boxed(lines: list[str]) -> bool:
+def _is_ascii_table(lines: list[str]) -> bool:
     """Whether a dashed line touches a row between bars, and no quotes have been opened above."""
     for pair in pairwise(line.strip() for line in lines):
-        if any(is_dashed(a) and not is_dashed(b) and b[:1] == "|" == b[-1:] for a, b in (pair, pair[::-1])):
+        if any(is_divider_line(a) and not is_divider_line(b) and b[:1] == "|" == b[-1:] for a, b in (pair, pair[::-1])):
             return True
         if re.search(r'(^|[,;\t])"', pair[0]):
             break
     return False
 
 
-def _usual(rows: Rows) -> list[Record]:
+def _rows_of_usual_width(rows: Rows) -> list[Record]:
     """The rows with the table's number of cells. Titles have fewer cells, so they count less."""
     counts = Counter(len(record.cells) for record in rows.values())
     width = max(counts, key=lambda cells: (counts[cells] * (cells - 1), counts[cells]), default=0)
     return [record for record in rows.values() if len(record.cells) == width]
 
 
-def _has_wanted(record: Record, options: Options) -> bool:
+def _has_expected_columns(record: Record, options: Options) -> bool:
     """Whether the row has the names that the options give. That shows the header."""
-    have = set(map(folded, record.cells))
+    have = set(map(normalize_column_name, record.cells))
     needed = {*options.types, *filter(None, [options.key_column])} - set(options.optional)
-    return all(folded(name) in have for name in needed) and any(folded(n) in have for n in (*needed, *options.optional))
+    return all(normalize_column_name(name) in have for name in needed) and any(
+        normalize_column_name(n) in have for n in (*needed, *options.optional)
+    )
 
 
-def _separator(tables: dict[str, Rows], options: Options) -> str:
+def _detect_separator(tables: dict[str, Rows], options: Options) -> str:
     """The separator that gives the most lines the same number of cells."""
     scores = {}
     for separator, rows in tables.items():
-        usual = _usual(rows)
+        usual = _rows_of_usual_width(rows)
         if usual and len(usual[0].cells) > 1:
-            wanted = any(len(record.cells) > 1 and _has_wanted(record, options) for record in rows.values())
+            wanted = any(len(record.cells) > 1 and _has_expected_columns(record, options) for record in rows.values())
             fits = len(usual[0].cells) == len(options.columns)
             # The header may differ from the rows by a separator at its end.
             near = [record for record in rows.values() if 1 < len(record.cells) >= len(usual[0].cells) - 1]
@@ -165,9 +167,9 @@ def _separator(tables: dict[str, Rows], options: Options) -> str:
     return best[0] if best else next(iter(tables))
 
 
-def _header(rows: Rows, options: Options) -> int:
+def _detect_header_row(rows: Rows, options: Options) -> int:
     """The first row that names the columns which have values. Raises CsvError if another row may be the header."""
-    usual = _usual(rows)
+    usual = _rows_of_usual_width(rows)
     filled = Counter(column for record in usual for column, cell in enumerate(record.cells) if cell)
     used = {column for column, count in filled.items() if 2 * count >= len(usual)}
     full = [
@@ -175,7 +177,7 @@ def _header(rows: Rows, options: Options) -> int:
         for number, record in rows.items()
         if all(any(record.cells[column : column + 1]) for column in used - {0} or used)
     ]
-    wanted = [number for number in [*full, *rows] if _has_wanted(rows[number], options)]
+    wanted = [number for number in [*full, *rows] if _has_expected_columns(rows[number], options)]
     header = (wanted or full or list(rows))[0]
     cells = rows[header].cells
     choose = "name the header's row, such as --header-row {}; for a file without a header, name the --columns A,B,…"
@@ -183,39 +185,39 @@ def _header(rows: Rows, options: Options) -> int:
         figures = [cell for cell in cells if FIGURE.fullmatch(cell)]
         if figures and not (1 < len(figures) < len(cells) and all(map(_YEAR.fullmatch, figures))):
             raise CsvError(
-                f"row {header}, column {cells.index(figures[0]) + 1}: {shown(figures[0])} is hardly a column's name",
+                f"row {header}, column {cells.index(figures[0]) + 1}: {format_cell_preview(figures[0])} is hardly a column's name",
                 choose.format(header),
             )
-        if (rival := _rival(rows, header)) is not None:
+        if (rival := _find_alternative_header(rows, header)) is not None:
             first, second = sorted((header, rival))
             raise CsvError(f"the header may be row {first} or row {second}", choose.format(first))
     below = [number for number in rows if number > header]
     for at, number in enumerate(below[:_NEAR]):
         if at == 0 or number - 1 not in rows:
             values = ["" if cell in options.nulls else cell for cell in rows[number].cells]
-            column = _label(values, [rows[later].cells for later in below[at + 1 :]])
+            column = _find_label_above_numbers(values, [rows[later].cells for later in below[at + 1 :]])
             if column is not None and rows[number].cells != cells:
                 raise CsvError(
-                    f"row {number}, column {column + 1}: {shown(rows[number].cells[column])} stands above numbers, "
+                    f"row {number}, column {column + 1}: {format_cell_preview(rows[number].cells[column])} stands above numbers, "
                     "like a unit or a name",
                     f"--skip-row {number} leaves the row out, --header-row {number} makes it the header, "
                     f"and --header-row {header} keeps it as data",
                 )
-    if not wanted and (other := _later_header(rows, header)) is not None and _is_preface(rows, header, other):
+    if not wanted and (other := _find_later_header(rows, header)) is not None and _is_preface(rows, header, other):
         raise CsvError(f"the header may be row {header} or row {other}", choose.format(other))
     return header
 
 
-def _is_remark(record: Record) -> bool:
+def _is_comment_row(record: Record) -> bool:
     """Whether the row looks like a comment, or like a detail such as "Owner:,Sales"."""
     first, *others = record.cells
     return bool(re.search(r"^(#|//|-- ).|:( |$)", first)) and not any(cell.endswith(":") for cell in others)
 
 
-def _later_header(rows: Rows, header: int) -> int | None:
+def _find_later_header(rows: Rows, header: int) -> int | None:
     """A row of names below the header: after remarks, or after an empty row."""
     below = [number for number in rows if number > header][:_NEAR]
-    after_remarks = [number for number in below if _is_remark(rows[header]) and not _is_remark(rows[number])]
+    after_remarks = [number for number in below if _is_comment_row(rows[header]) and not _is_comment_row(rows[number])]
     after_gap = [number for number in below if number - 1 not in rows]
     for number in after_remarks[:1] + after_gap[:1]:
         cells = rows[number].cells
@@ -231,18 +233,18 @@ def _is_preface(rows: Rows, header: int, later: int) -> bool:
     above = [record for number, record in rows.items() if header <= number < later]
     below = [record.cells for number, record in rows.items() if number > later]
 
-    def shape(cell: str) -> tuple[bool, bool]:
+    def name_style(cell: str) -> tuple[bool, bool]:
         return bool(_NAME.fullmatch(cell)), cell[:1].islower()
 
     stands_out = len(below) > 1 and any(
-        all(at < len(cells) and cells[at] and shape(cells[at]) != shape(name) for cells in below)
+        all(at < len(cells) and cells[at] and name_style(cells[at]) != name_style(name) for cells in below)
         for at, name in enumerate(rows[later].cells)
     )
     is_prose = ", " in above[0].text and ", " not in rows[later].text and above[0].cells[-1].count(" ") > 1
-    return all(map(_is_remark, above)) and (later > header + 1 or stands_out or is_prose)
+    return all(map(_is_comment_row, above)) and (later > header + 1 or stands_out or is_prose)
 
 
-def _rival(rows: Rows, header: int) -> int | None:
+def _find_alternative_header(rows: Rows, header: int) -> int | None:
     """Another row that may be the header."""
     width, earlier = len(rows[header].cells), [number for number in rows if number < header]
     if width == 1:
@@ -267,7 +269,7 @@ def _rival(rows: Rows, header: int) -> int | None:
     return None
 
 
-def _label(cells: list[str], below: list[list[str]]) -> int | None:
+def _find_label_above_numbers(cells: list[str], below: list[list[str]]) -> int | None:
     """A column where a row without any figure has a word above figures."""
     if any(map(FIGURE.fullmatch, cells)):
         return None

@@ -97,12 +97,12 @@ class CsvError(Portable, ValueError):
         """What to do, such as the option that decides."""
 
 
-def folded(name: str) -> str:
+def normalize_column_name(name: str) -> str:
     """The form in which names are compared: ``Order No.`` matches ``order_no``."""
     plain = unicodedata.normalize("NFKC", name).casefold()
     return "".join(filter(str.isalnum, plain)) or plain
 
 
-def shown(text: str) -> str:
+def format_cell_preview(text: str) -> str:
     """A cell for a message."""
     return repr(text if len(text) <= 60 else text[:60] + "…")

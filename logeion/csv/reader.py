@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 
 from .cells import AmbiguousError, CellError, Cells
 from .layout import FIGURE, Layout, find_layout
-from .options import CsvError, Options, folded, shown
-from .records import BOM, GUARDED, TOO_MANY, Record, plain_columns, split
+from .options import CsvError, Options, format_cell_preview, normalize_column_name
+from .records import BOM, GUARDED, TOO_MANY, Record, split_columns_fast, split_into_records
 from .text import NAME_ENCODING, ROW_MAX, UNDECODED, Text
-from .totals import Totals, Verdict, is_label, may_have_label
+from .totals import Totals, Verdict, is_total_label, may_have_total_label
 from .writer import Writer
 
 # The number of lines that are read to find the separator and the header.
@@ -42,7 +42,7 @@ class Row(NamedTuple):
     @property
     def where(self) -> str:
         """The row's place, for a message."""
-        return _place(self.number, self.line)
+        return _format_row_location(self.number, self.line)
 
 
 def read(
@@ -100,22 +100,22 @@ class Reader:
     def feed(self, data: bytes) -> Iterator[Row]:
         """The rows that ``data`` completes. Empty ``data`` ends the file. Raises CsvError at the first bad row."""
         last = not data
-        self._lines += self._text.lines(data)
-        if self._layout is None and not self._begin(last):
+        self._lines += self._text.decode_lines(data)
+        if self._layout is None and not self._detect_layout(last):
             return
         assert self._layout is not None
         before = self._line
         while block := self._lines[(at := self._line - before) : at + BLOCK_MAX]:
-            if (rows := self._plain(block, self._layout)) is not None:
+            if (rows := self._parse_plain_rows_fast(block, self._layout)) is not None:
                 yield from rows
                 continue
-            yield from self._one_by_one(block, self._layout, last and at + BLOCK_MAX >= len(self._lines))
+            yield from self._parse_row_by_row(block, self._layout, last and at + BLOCK_MAX >= len(self._lines))
             if self._line - before == at:  # the row is longer than the block
-                yield from self._one_by_one(self._lines[at:], self._layout, last)
+                yield from self._parse_row_by_row(self._lines[at:], self._layout, last)
                 break
         del self._lines[: self._line - before]
         if sum(map(len, self._lines)) > ROW_MAX:
-            raise self._error(f"the row has more than {ROW_MAX:,} characters", "close its quotes")
+            raise self._make_error(f"the row has more than {ROW_MAX:,} characters", "close its quotes")
         if last:
             if self._doubt is not None:
                 raise self._doubt
@@ -123,38 +123,38 @@ class Reader:
                 named = self._named_rows[what]
                 more = count - len(named)
                 self.notes.append(f"{what}: {', '.join(named)}" + f" and {more:,} more" * (more > 0))
-            self.notes += self._cells.notes()
+            self.notes += self._cells.assumption_notes()
 
-    def _one_by_one(self, lines: list[str], layout: Layout, last: bool) -> Iterator[Row]:
+    def _parse_row_by_row(self, lines: list[str], layout: Layout, last: bool) -> Iterator[Row]:
         nulls, types = self._options.nulls, self._options.types
-        for record in split(lines, layout.separator, layout.quotes, last):
+        for record in split_into_records(lines, layout.separator, layout.quotes, last):
             self._number += 1
-            if record.cells and (cells := self._data(record, layout)) is not None:
+            if record.cells and (cells := self._extract_data_cells(record, layout)) is not None:
                 row = Row({name: cells[at] for at, name in self._names.items()}, None, self._number, self._line)
                 if nulls:
-                    quoted = record.quoted()
+                    quoted = record.quoted_columns()
                     for at, name in self._names.items():
                         if cells[at] in nulls and at not in quoted and types.get(name, "text") == "text":
                             row.cells[name] = None
-                yield from self._typed(row, len(record.text))
+                yield from self._convert_or_defer_row(row, len(record.text))
             self._line += record.lines
 
-    def _plain(self, lines: list[str], layout: Layout) -> Iterator[Row] | None:
-        """The rows of ``_one_by_one``, several times faster. None if a line may be more than plain data."""
+    def _parse_plain_rows_fast(self, lines: list[str], layout: Layout) -> Iterator[Row] | None:
+        """The rows of ``_parse_row_by_row``, several times faster. None if a line may be more than plain data."""
         options, numbers = self._options, range(self._number + 1, self._number + 1 + len(lines))
         if len(lines) < BLOCK_MIN or layout.boxed or self._number < layout.header or self._waiting or not self._names:
             return None
         if (self._totals and self._totals.summing) or any(map(numbers.__contains__, options.skip_rows)):
             return None
         text = "".join(lines)
-        columns = plain_columns(lines, text, layout.separator, layout.quotes)
-        if columns is None or len(columns) not in layout.widths or not self._only_data(columns, text):
+        columns = split_columns_fast(lines, text, layout.separator, layout.quotes)
+        if columns is None or len(columns) not in layout.widths or not self._are_plain_data_rows(columns, text):
             return None
         values: dict[str, Sequence[Any]] = {name: columns[at] for at, name in self._names.items()}
         known = dict(self._cells.known)
         try:
             for name, _ in self._converters:
-                values[name] = self._cells.column(options.types[name], name, values[name])
+                values[name] = self._cells.convert_column(options.types[name], name, values[name])
         except CellError:
             self._cells.known = known
             return None
@@ -166,19 +166,23 @@ class Reader:
         self._number, self._line = numbers[-1], places.stop
         return map(tuple.__new__, repeat(Row), zip(cells, keys, numbers, places, strict=False))
 
-    def _only_data(self, columns: list[tuple[str, ...]], text: str) -> bool:
-        """Whether ``_data`` would take each of these rows as it is, and no cell is null."""
+    def _are_plain_data_rows(self, columns: list[tuple[str, ...]], text: str) -> bool:
+        """Whether ``_extract_data_cells`` would take each of these rows as it is, and no cell is null."""
         header = self._header.cells
-        labelled = (column for column in columns if may_have_label("".join(column)))
+        labelled = (column for column in columns if may_have_total_label("".join(column)))
         return not (
             (header and all(name in column for name, column in zip(header, columns, strict=False)))
             or any(any(columns[at]) for at in self._unnamed if at < len(columns))
             or any(word in column for word in self._options.nulls for column in columns)
             or (not text.isascii() and UNDECODED.search(text))
-            or (self._totals and may_have_label(text) and any(any(map(is_label, set(cells))) for cells in labelled))
+            or (
+                self._totals
+                and may_have_total_label(text)
+                and any(any(map(is_total_label, set(cells))) for cells in labelled)
+            )
         )
 
-    def _begin(self, last: bool) -> bool:
+    def _detect_layout(self, last: bool) -> bool:
         """Finds the layout once there are enough lines. Returns whether it is known."""
         options = self._options
         told = options.separator and (options.header_row or options.columns)
@@ -206,40 +210,48 @@ class Reader:
         self._unnamed = [at for at in range(max(layout.widths)) if at not in names]
         for at, name in names.items():
             if UNDECODED.search(name):
-                raise CsvError(f"{place}, column {at + 1}: the encoding of {shown(name)} is unknown", NAME_ENCODING)
-
-        def position(wanted: str) -> int | None:
-            found = [at for at, name in enumerate(layout.names) if name == wanted]
-            found = found or [at for at, name in enumerate(layout.names) if folded(name) == folded(wanted)]
-            if len(found) > 1:
-                flags = f"--header-row {layout.header or 1} --columns {_numbered(layout)}"
-                rename = f"rename one in the file, or name all columns: {flags}"
-                raise CsvError(f"{place}: columns {found[0] + 1} and {found[1] + 1} are both {shown(wanted)}", rename)
-            if not found and wanted not in options.optional:
-                listed = ", ".join(map(shown, list(filter(None, layout.names))[:30]))
                 raise CsvError(
-                    f"{place}: there is no column {shown(wanted)}, only {listed}",
+                    f"{place}, column {at + 1}: the encoding of {format_cell_preview(name)} is unknown", NAME_ENCODING
+                )
+
+        def find_column_index(wanted: str) -> int | None:
+            found = [at for at, name in enumerate(layout.names) if name == wanted]
+            found = found or [
+                at
+                for at, name in enumerate(layout.names)
+                if normalize_column_name(name) == normalize_column_name(wanted)
+            ]
+            if len(found) > 1:
+                flags = f"--header-row {layout.header or 1} --columns {_suggest_unique_columns(layout)}"
+                rename = f"rename one in the file, or name all columns: {flags}"
+                raise CsvError(
+                    f"{place}: columns {found[0] + 1} and {found[1] + 1} are both {format_cell_preview(wanted)}", rename
+                )
+            if not found and wanted not in options.optional:
+                listed = ", ".join(map(format_cell_preview, list(filter(None, layout.names))[:30]))
+                raise CsvError(
+                    f"{place}: there is no column {format_cell_preview(wanted)}, only {listed}",
                     "correct the name; if that row is not the header, add --header-row N or --columns A,B,…",
                 )
             return found[0] if found else None
 
         for name, count in Counter(names.values()).items():
             if count > 1:
-                position(name)
-        key_at = None if options.key_column is None else position(options.key_column)
+                find_column_index(name)
+        key_at = None if options.key_column is None else find_column_index(options.key_column)
         for name in options.skip_columns:
-            if (found := position(name)) is not None and found != key_at:
+            if (found := find_column_index(name)) is not None and found != key_at:
                 names.pop(found, None)
         typed: dict[int, str] = {}
         # An exact name gets its column first: a schema may have both "id" and "_id".
         for name in sorted(options.types, key=lambda name: name not in layout.names):
-            if (found := position(name)) in names and typed.setdefault(found, name) == name:
+            if (found := find_column_index(name)) in names and typed.setdefault(found, name) == name:
                 names[found] = name
                 if options.types[name] != "text":
-                    self._converters.append((name, self._cells.converter(options.types[name], name)))
+                    self._converters.append((name, self._cells.make_converter(options.types[name], name)))
         self._names, self._key = names, None if key_at is None else names[key_at]
 
-    def _data(self, record: Record, layout: Layout) -> list[str] | None:
+    def _extract_data_cells(self, record: Record, layout: Layout) -> list[str] | None:
         """The row's cells, or None if it is no data. Raises CsvError."""
         cells, text, options = record.cells, record.text, self._options
         if self._number in options.skip_rows:
@@ -248,100 +260,106 @@ class Reader:
             return None
         if self._number < layout.header:
             if not text.startswith("sep="):
-                self._note("left out above the header", record)
+                self._add_row_note("left out above the header", record)
             return None
         if record.error:
-            raise self._unsplit(record.error)
+            raise self._make_split_error(record.error)
         if self._number == layout.header:
             self._header = record
             return None
         if layout.boxed:
             if "|" not in text:
-                self._note("left out between the pages", record)
+                self._add_row_note("left out between the pages", record)
                 return None
             if len(cells) not in layout.widths:
-                cells = self._by_position(text) or cells
+                cells = self._split_at_header_bars(text) or cells
         if cells == self._header.cells and (len(cells) > 1 or text[0] == BOM):
-            self._note("left out as a repeated header", record)
+            self._add_row_note("left out as a repeated header", record)
             return None
         if text[0] == BOM and layout.header:
-            if set(map(folded, filter(None, cells))) & set(map(folded, self._header.cells)):
-                raise self._error("another file with another header begins here", "pass the files without joining them")
-            self._note("read as data, although a byte-order mark shows the start of another file", record)
+            if set(map(normalize_column_name, filter(None, cells))) & set(
+                map(normalize_column_name, self._header.cells)
+            ):
+                raise self._make_error(
+                    "another file with another header begins here", "pass the files without joining them"
+                )
+            self._add_row_note("read as data, although a byte-order mark shows the start of another file", record)
         if self._totals is not None:
-            if may_have_label(text) and self._is_total(self._totals, cells, record, layout):
-                self._totals.left_out()
+            if may_have_total_label(text) and self._is_total_row(self._totals, cells, record, layout):
+                self._totals.on_total_skipped()
                 return None
             if self._totals.summing:
-                self._totals.add(cells)
+                self._totals.add_data_row(cells)
         if len(cells) not in layout.widths:
-            cells = self._padded(cells, len(layout.names))
+            cells = self._pad_or_reject_row(cells, len(layout.names))
         for at in self._unnamed:
             if at < len(cells) and cells[at]:
                 hint = f"name all columns: --header-row {layout.header or 1} --columns A,B,…"
-                raise self._error(f"{shown(cells[at])} is in a column without a name", hint, at)
+                raise self._make_error(f"{format_cell_preview(cells[at])} is in a column without a name", hint, at)
         if not text.isascii() and UNDECODED.search(text):
             at = next(at for at, cell in enumerate(cells) if UNDECODED.search(cell))
             raw = cells[at][:60].encode(errors="surrogateescape" if options.encoding is None else "replace")
-            raise self._error(f"the encoding of {str(raw)[1:]} is unknown, or changes", NAME_ENCODING, at)
+            raise self._make_error(f"the encoding of {str(raw)[1:]} is unknown, or changes", NAME_ENCODING, at)
         if record.unguarded:
-            self._note("read without the apostrophe that keeps a formula from running", record)
+            self._add_row_note("read without the apostrophe that keeps a formula from running", record)
         elif "'" in text and any(map(GUARDED.match, cells)):
-            self._note("read with the apostrophe before a formula, because the cell is not in quotes", record)
+            self._add_row_note("read with the apostrophe before a formula, because the cell is not in quotes", record)
         return cells
 
-    def _is_total(self, totals: Totals, cells: list[str], record: Record, layout: Layout) -> bool:
+    def _is_total_row(self, totals: Totals, cells: list[str], record: Record, layout: Layout) -> bool:
         """Whether the row is left out as a total. Raises CsvError."""
-        if (found := totals.judge(cells)) is None:
+        if (found := totals.classify_row(cells)) is None:
             return False
         verdict, label = found
         if verdict is Verdict.DOUBTFUL:
-            self._note("read as data, but may be a total, which --skip-row leaves out", record)
+            self._add_row_note("read as data, but may be a total, which --skip-row leaves out", record)
             return False
         if self._options.totals != "skip" and not (layout.boxed and label[0] == "*"):
             hint = "add --totals skip or --totals keep"
-            raise self._error(f"{shown(label)} looks like a row of totals", hint, cells.index(label))
+            raise self._make_error(f"{format_cell_preview(label)} looks like a row of totals", hint, cells.index(label))
         if verdict is Verdict.TOTAL:
-            self._note("left out as a total", record)
+            self._add_row_note("left out as a total", record)
         else:
-            self._note("left out as a total, although it is not the sum of the rows above", record, UNEQUAL_NAMED)
+            self._add_row_note(
+                "left out as a total, although it is not the sum of the rows above", record, UNEQUAL_NAMED
+            )
         return True
 
-    def _by_position(self, text: str) -> list[str] | None:
+    def _split_at_header_bars(self, text: str) -> list[str] | None:
         """The cells of a list's row that has a bar in a cell. The other bars are below those of the header."""
         bars = list(accumulate((len(part) + 1 for part in self._header.text.split("|")[:-1]), initial=-1))[1:]
         if not bars or len(text.rstrip()) != bars[-1] + 1 or any(text[at] != "|" for at in bars):
             return None
         return ["", *(text[left + 1 : right].strip() for left, right in pairwise(bars)), ""]
 
-    def _padded(self, cells: list[str], width: int) -> list[str]:
+    def _pad_or_reject_row(self, cells: list[str], width: int) -> list[str]:
         if len(cells) < width and self._options.pad_rows:
             return cells + [""] * (width - len(cells))
         problem = f"the row has {len(cells)} cell{'s' * (len(cells) > 1)}, and the header has {width}"
         skip = f"--skip-row {self._number} leaves the row out"
         if len(cells) < width:
-            raise self._error(problem, f"--pad-rows adds empty cells, and {skip}", len(cells))
+            raise self._make_error(problem, f"--pad-rows adds empty cells, and {skip}", len(cells))
         hint = f"put quotes around a cell that has the separator in it, or name another --separator; {skip}"
-        raise self._error(problem, hint, width)
+        raise self._make_error(problem, hint, width)
 
-    def _typed(self, row: Row, size: int) -> Iterator[Row]:
+    def _convert_or_defer_row(self, row: Row, size: int) -> Iterator[Row]:
         """The row with its types, after the rows that waited for it. Nothing while a cell has two readings."""
         known = len(self._cells.known)
-        typed = self._converted(row)
+        typed = self._convert_row(row)
         if isinstance(typed, Row) and not self._waiting:
             yield typed
             return
         self._waiting.append(row)
         self._waited += size + 10 * len(row.cells)  # a short cell takes memory too
         if self._doubt is None or len(self._cells.known) > known:
-            while self._waiting and isinstance(typed := self._converted(self._waiting[0]), Row):
+            while self._waiting and isinstance(typed := self._convert_row(self._waiting[0]), Row):
                 self._waiting.popleft()
                 yield typed
             self._doubt, self._waited = (typed, self._waited) if isinstance(typed, CsvError) else (None, 0)
         if self._doubt is not None and self._waited > WAITING_MAX:
             raise self._doubt
 
-    def _converted(self, row: Row) -> Row | CsvError:
+    def _convert_row(self, row: Row) -> Row | CsvError:
         """Returns the error for an ambiguous cell, and raises any other."""
         cells, doubt = dict(row.cells) if self._converters else row.cells, None
         for name, convert in self._converters:
@@ -349,7 +367,8 @@ class Reader:
                 cells[name] = convert(cells[name])
             except CellError as cause:
                 error = CsvError(
-                    f"{row.where}, column {shown(name)}: {shown(cells[name])} {cause.args[0]}", cause.args[1]
+                    f"{row.where}, column {format_cell_preview(name)}: {format_cell_preview(cells[name])} {cause.args[0]}",
+                    cause.args[1],
                 )
                 if not isinstance(cause, AmbiguousError):
                     raise error from None
@@ -357,38 +376,46 @@ class Reader:
         key = None if self._key is None else cells[self._key]
         if self._key is not None and key in (None, ""):
             raise CsvError(
-                f"{row.where}, column {shown(self._key)}: the key is empty",
+                f"{row.where}, column {format_cell_preview(self._key)}: the key is empty",
                 f"fill the cell, or leave the row out: --skip-row {row.number}",
             )
         return doubt or Row(cells, key, row.number, row.line)
 
-    def _note(self, what: str, record: Record, most_named: int = 1) -> None:
+    def _add_row_note(self, what: str, record: Record, most_named: int = 1) -> None:
         self._noted[what] += 1
         if self._noted[what] <= most_named:
-            self._named_rows.setdefault(what, []).append(f"row {self._number} ({shown(record.text.strip())})")
+            self._named_rows.setdefault(what, []).append(
+                f"row {self._number} ({format_cell_preview(record.text.strip())})"
+            )
 
-    def _unsplit(self, cause: str) -> CsvError:
+    def _make_split_error(self, cause: str) -> CsvError:
         if cause == TOO_MANY:
-            return self._error(cause, "check the file's line ends, and that it is CSV")
+            return self._make_error(cause, "check the file's line ends, and that it is CSV")
         if "field limit" in cause:
-            return self._error(f"a cell has more than {csv.field_size_limit():,} characters", "close its quotes")
+            return self._make_error(f"a cell has more than {csv.field_size_limit():,} characters", "close its quotes")
         problem = "quotes are not closed" if "end of data" in cause else "a cell goes on after its closing quote"
-        return self._error(problem, 'write "" for a quote within quotes; if the file quotes no cells, add --no-quotes')
+        return self._make_error(
+            problem, 'write "" for a quote within quotes; if the file quotes no cells, add --no-quotes'
+        )
 
-    def _error(self, problem: str, hint: str, at: int | None = None) -> CsvError:
-        column = "" if at is None else f", column {shown(self._names[at]) if at in self._names else at + 1}"
-        return CsvError(f"{_place(self._number, self._line)}{column}: {problem}", hint)
+    def _make_error(self, problem: str, hint: str, at: int | None = None) -> CsvError:
+        column = (
+            "" if at is None else f", column {format_cell_preview(self._names[at]) if at in self._names else at + 1}"
+        )
+        return CsvError(f"{_format_row_location(self._number, self._line)}{column}: {problem}", hint)
 
 
-def _numbered(layout: Layout) -> str:
+def _suggest_unique_columns(layout: Layout) -> str:
     """A value for --columns, in which each repeated name has a number."""
     seen, names = Counter[str](), []
     for name in layout.names[1:-1] if layout.boxed else layout.names:
-        seen[folded(name)] += 1
-        names.append(f"{name} {seen[folded(name)]}" if name and seen[folded(name)] > 1 else name)
+        seen[normalize_column_name(name)] += 1
+        names.append(
+            f"{name} {seen[normalize_column_name(name)]}" if name and seen[normalize_column_name(name)] > 1 else name
+        )
     line = Writer(guard=False).line(names)[:-1]
     return shlex.quote(line) if len(line) <= 20_000 and line.isprintable() else "A,B,…"
 
 
-def _place(number: int, line: int) -> str:
+def _format_row_location(number: int, line: int) -> str:
     return f"row {number}" if number == line else f"row {number} (line {line})"

@@ -29,9 +29,9 @@ class Record(NamedTuple):
     unguarded: bool = False  # an apostrophe was taken from a cell
     raw: Sequence[str] = ()  # the cells with their spaces, if some may be in quotes
 
-    def quoted(self) -> set[int]:
+    def quoted_columns(self) -> set[int]:
         """The columns whose cells are in quotes."""
-        return set(_quoted(self.text, self.raw))
+        return set(_find_quoted_columns(self.text, self.raw))
 
 
 class _UnfinishedError(Exception):
@@ -58,31 +58,31 @@ class _LineFeeder:
         self.next += 1
         self._separators += line.count(self._separator)
         if self._separators >= self._allowed:
-            if not self._quotes or self._too_many_outside_quotes():
+            if not self._quotes or self._has_too_many_separators():
                 raise csv.Error(TOO_MANY)
             self._allowed = self._separators + CELLS_MAX
         return line
 
-    def _too_many_outside_quotes(self) -> bool:
+    def _has_too_many_separators(self) -> bool:
         separator, text = re.escape(self._separator), "".join(self._lines[self.first : self.next])
         parts = re.finditer(rf'(?<![^{separator}" ])"[^"]*"?|({separator})', text)
         return any(islice((part for part in parts if part[1]), CELLS_MAX - 1, None))
 
 
-def _reader(lines: Iterable[str], separator: str, quotes: bool) -> Iterator[list[str]]:
+def _make_csv_reader(lines: Iterable[str], separator: str, quotes: bool) -> Iterator[list[str]]:
     quoting: Literal[0, 3] = csv.QUOTE_MINIMAL if quotes else csv.QUOTE_NONE
     return csv.reader(lines, delimiter=separator, quoting=quoting, skipinitialspace=True, strict=True)
 
 
-def is_dashed(line: str) -> bool:
+def is_divider_line(line: str) -> bool:
     """Whether the line only divides rows: dashes, and at most separators between them."""
     return "---" in line and bool(_DASHES.fullmatch(line))
 
 
-def split(lines: list[str], separator: str, quotes: bool, last: bool) -> Iterator[Record]:
+def split_into_records(lines: list[str], separator: str, quotes: bool, last: bool) -> Iterator[Record]:
     """The complete rows. Cells lose the spaces around them, unless they are in quotes. ``last``: the file ends here."""
     source = _LineFeeder(lines, separator, quotes, last)
-    reader = _reader(source, separator, quotes)
+    reader = _make_csv_reader(source, separator, quotes)
     while (first := source.next) < len(lines):
         source.first = first
         try:
@@ -96,23 +96,23 @@ def split(lines: list[str], separator: str, quotes: bool, last: bool) -> Iterato
         text = lines[first] if count == 1 else "".join(lines[first : first + count])
         bare, unguarded = [cell.strip() for cell in cells], False
         if quotes and '"' in text and (bare != cells or "'" in text):
-            for column in _quoted(text, cells):
+            for column in _find_quoted_columns(text, cells):
                 cell = cells[column]
                 guarded = cell[:1] == "'" and bool(FORMULA.match(cell, 1))
                 bare[column], unguarded = cell[guarded:], unguarded or guarded
-        bare = bare if any(bare) and not is_dashed(text) else []
+        bare = bare if any(bare) and not is_divider_line(text) else []
         yield Record(bare, text, count, "", unguarded, cells if quotes and '"' in text else ())
 
 
-def plain_columns(lines: list[str], text: str, separator: str, quotes: bool) -> list[tuple[str, ...]] | None:
-    """The cells of ``split`` by column, much faster. ``text`` is the joined lines.
+def split_columns_fast(lines: list[str], text: str, separator: str, quotes: bool) -> list[tuple[str, ...]] | None:
+    """The cells of ``split_into_records`` by column, much faster. ``text`` is the joined lines.
 
     None unless each line is a row, all have the same number of cells, and no cell needs a closer look.
     """
     if len(text) >= CELLS_MAX or "---" in text or BOM in text or "\"'" in text or GUARDED.search(text):
         return None
     try:
-        columns = list(zip(*_reader(lines, separator, quotes), strict=True))
+        columns = list(zip(*_make_csv_reader(lines, separator, quotes), strict=True))
     except (csv.Error, ValueError):
         return None
     bare = [tuple(map(str.strip, column)) for column in columns]
@@ -121,7 +121,7 @@ def plain_columns(lines: list[str], text: str, separator: str, quotes: bool) -> 
     return bare if any(map(all, bare)) else None
 
 
-def _quoted(text: str, cells: Sequence[str]) -> Iterator[int]:
+def _find_quoted_columns(text: str, cells: Sequence[str]) -> Iterator[int]:
     """The columns whose cells are in quotes. ``csv`` does not tell."""
     at = int(text.startswith(BOM))
     for column, cell in enumerate(cells):

@@ -56,14 +56,14 @@ class Text:
         """The encoding of the lines so far."""
         return self._encoding or ("cp1252" if self._western else "utf-8")
 
-    def lines(self, data: bytes) -> list[str]:
+    def decode_lines(self, data: bytes) -> list[str]:
         """The lines that ``data`` completes. Empty ``data`` ends the file. Raises CsvError."""
         last = not data
         if self._decoder is None:
             self._head += data
             if len(self._head) < 4 and not last:
                 return []
-            data = self._begin(self._head)
+            data = self._choose_decoder(self._head)
         assert self._decoder is not None
         try:
             text = self._unfinished + self._decoder.decode(data, last)
@@ -75,12 +75,12 @@ class Text:
         if len(self._unfinished) > ROW_MAX:
             raise CsvError(f"line {self._count + 1} has more than {ROW_MAX:,} characters", "check that the file is CSV")
         if self._encoding is None and not text.isascii():
-            lines = [line if line.isascii() else self._guessed(line) for line in lines]
+            lines = [line if line.isascii() else self._decode_utf8_or_cp1252(line) for line in lines]
             if self._western and not self._noted:
-                self._note()
+                self._report_guessed_encoding()
         return lines
 
-    def _note(self) -> None:
+    def _report_guessed_encoding(self) -> None:
         """Names the guess. A second note follows if only later lines have a word that can disprove it."""
         telling = [word for letter, word in self._examples.items() if letter in _DIFFERING]
         if telling or self._noted is None:
@@ -88,7 +88,7 @@ class Text:
             self._notes.append(f"not UTF-8, so it is read as Windows-1252; if {words} is wrong, name the --encoding")
             self._noted = bool(telling)
 
-    def _begin(self, data: bytes) -> bytes:
+    def _choose_decoder(self, data: bytes) -> bytes:
         """Chooses the decoder. Returns the data without the byte-order mark."""
         for start, kind in NOT_TEXT.items():
             if data.startswith(start):
@@ -103,7 +103,7 @@ class Text:
         self._decoder = codecs.getincrementaldecoder(self._encoding or "utf-8")("surrogateescape")
         return data
 
-    def _guessed(self, line: str) -> str:
+    def _decode_utf8_or_cp1252(self, line: str) -> str:
         """The line in UTF-8 or in Windows-1252. The first line that is not ASCII decides for the whole file."""
         if not UNDECODED.search(line):
             if self._western:

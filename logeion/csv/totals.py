@@ -47,12 +47,12 @@ class _LabelledRow(NamedTuple):
     has_gaps: bool  # a cell is empty in a column that the data always fills
 
 
-def may_have_label(text: str) -> bool:
+def may_have_total_label(text: str) -> bool:
     """A quick test of any number of rows."""
     return any(map(text.lower().__contains__, _STEMS))
 
 
-def is_label(cell: str) -> bool:
+def is_total_label(cell: str) -> bool:
     """Whether the cell begins or ends like the label of a total."""
     return len(cell) <= 200 and bool(_IN_LABEL.search(cell))
 
@@ -73,24 +73,24 @@ class Totals:
         self._previous: list[str] = []
         self._sparse = set(unnamed)  # the columns where data has empty cells
 
-    def add(self, cells: list[str]) -> None:
+    def add_data_row(self, cells: list[str]) -> None:
         """Takes a row of data, while ``summing``."""
         self._rows += 1
         self._previous = cells
         for at, cell in enumerate(cells):
             if not cell:
                 self._sparse.add(at)
-            for mark, value in _readings(cell).items():
+            for mark, value in _numbers_by_decimal_mark(cell).items():
                 self._sums[at, mark] = self._sums.get((at, mark), 0) + value
         if not self._expected and self._rows >= SUMMED_ROWS:
             self.summing, self._sums, self._previous = False, {}, []
 
-    def left_out(self) -> None:
+    def on_total_skipped(self) -> None:
         """Notes that a total was left out, so that the next subtotal may begin here."""
         self.complete &= self._rows > 0
         self._earlier.appendleft((self._rows, dict(self._sums)))
 
-    def judge(self, cells: list[str]) -> tuple[Verdict, str] | None:
+    def classify_row(self, cells: list[str]) -> tuple[Verdict, str] | None:
         """The verdict and the label. None if nothing points to a total."""
         if (row := self._parse_labelled_row(cells)) is None:
             return None
@@ -102,7 +102,7 @@ class Totals:
 
     def _parse_labelled_row(self, cells: list[str]) -> _LabelledRow | None:
         """None if the row has no label or no figure."""
-        if (label := next(filter(is_label, cells), None)) is None:
+        if (label := next(filter(is_total_label, cells), None)) is None:
             return None
         others = {at: cell for at, cell in enumerate(cells) if cell != label and at not in self._unnamed}
         figures = {at: cell for at, cell in others.items() if FIGURE.fullmatch(cell)}
@@ -123,13 +123,18 @@ class Totals:
         summed = any(":" not in cell and (at, mark) in self._sums for at, cell in row.figures.items() for mark in ".,")
         unknown = not (self.complete and summed)
         # The rows above may be rounded.
-        if unknown or row.has_gaps or row.label.lower() not in ("total", "sum") or self._matches(row.figures, 0.02):
+        if (
+            unknown
+            or row.has_gaps
+            or row.label.lower() not in ("total", "sum")
+            or self._find_matching_sums(row.figures, 0.02)
+        ):
             return Verdict.TOTAL
         return Verdict.UNEQUAL
 
     def _judge_by_sums(self, row: _LabelledRow) -> Verdict | None:
         """A row that may be data needs more evidence than its label."""
-        matches = self._matches(row.figures, 1e-9)
+        matches = self._find_matching_sums(row.figures, 1e-9)
         all_match = len(matches) == len(row.figures) and any(value for _, value in matches)
         telling = any(rows > 1 and abs(value) >= _TELLING for rows, value in matches)
         if self._expected:
@@ -144,7 +149,9 @@ class Totals:
         """The rule for a file that is known to have totals. ``telling``: a figure equals a sum, hardly by chance."""
         starred, repeats = row.label[0] == "*", self._repeats_previous_texts(row)
         # Figures before the label may be positions, of which 30 is the sum of 10 and 20.
-        near = bool(self._matches({at: cell for at, cell in row.figures.items() if at > row.label_column}, 0.02))
+        near = bool(
+            self._find_matching_sums({at: cell for at, cell in row.figures.items() if at > row.label_column}, 0.02)
+        )
         return (row.label_is_first or not starred) and (
             (all_match and (row.has_gaps or repeats or telling))
             or (row.has_gaps and repeats and (near or starred))
@@ -156,11 +163,11 @@ class Totals:
         texts = {cell for at, cell in row.others.items() if at not in row.figures}
         return {_IN_LABEL.sub("", row.label).strip(), *texts} <= {"", *self._previous}
 
-    def _matches(self, figures: dict[int, str], tolerance: float) -> list[tuple[int, float]]:
+    def _find_matching_sums(self, figures: dict[int, str], tolerance: float) -> list[tuple[int, float]]:
         """For each figure that is a sum of the rows above: the number of these rows, and the figure."""
         found = {}
         for at, cell in figures.items():
-            for mark, value in _readings(cell).items():
+            for mark, value in _numbers_by_decimal_mark(cell).items():
                 for rows, sums in (*self._earlier, (0, {})) if (at, mark) in self._sums else ():
                     above = self._sums[at, mark] - sums.get((at, mark), 0)
                     if rows < self._rows and math.isclose(above, value, rel_tol=tolerance, abs_tol=0.011):
@@ -168,7 +175,7 @@ class Totals:
         return list(found.values())
 
 
-def _readings(cell: str) -> dict[str, float]:
+def _numbers_by_decimal_mark(cell: str) -> dict[str, float]:
     """The cell as a number, by decimal mark."""
     if len(cell) > 40 or not FIGURE.fullmatch(cell) or _DAY.match(cell):
         return {}

@@ -36,20 +36,20 @@ class Writer:
 
     def line(self, cells: Iterable[str | None]) -> str:
         """One row, with its line end."""
-        safe = [self._safe(cell) if cell else cell for cell in cells]
+        safe = [self._escape_formula(cell) if cell else cell for cell in cells]
         if safe == [""]:
             return '""\n'  # many readers skip an empty line
         # Quotes around all cells keep a reader from finding another separator.
         quote_all = any(map(_NEEDS_QUOTES.search, filter(None, safe)))
-        return self._separator.join([self._written(cell, quote_all) for cell in safe]) + "\n"
+        return self._separator.join([self._format_cell(cell, quote_all) for cell in safe]) + "\n"
 
-    def _safe(self, cell: str) -> str:
+    def _escape_formula(self, cell: str) -> str:
         if not self._guard or not FORMULA.match(cell):
             return cell
         self.guarded = self.guarded or cell
         return "'" + cell
 
-    def _written(self, cell: str | None, quote: bool) -> str:
+    def _format_cell(self, cell: str | None, quote: bool) -> str:
         if not cell:
             return self._null if cell is None else ""  # PostgreSQL refuses "" in a column of numbers
         if isinstance(cell, Number):

@@ -11,21 +11,21 @@ from pathlib import Path
 _NO_LIMIT = 2**60
 
 
-def limits(memberships: str, mounts: str) -> tuple[int | None, int | None]:
+def read_cpu_memory_limits(memberships: str, mounts: str) -> tuple[int | None, int | None]:
     """The cores, rounded up, and the bytes that a process may use. None stands for no limit.
 
     The arguments are the texts of the process's files ``cgroup`` and ``mountinfo``.
     """
     cores, memory = [], []
-    for folder in _folders(memberships, mounts):
-        match _numbers(folder, "cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"):
+    for folder in _cgroup_directories(memberships, mounts):
+        match _read_limit_values(folder, "cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"):
             case [quota, period]:
                 cores.append(-(-quota // period))
-        memory += _numbers(folder, "memory.max", "memory.high", "memory.limit_in_bytes")
+        memory += _read_limit_values(folder, "memory.max", "memory.high", "memory.limit_in_bytes")
     return min(cores, default=None), min(memory, default=None)
 
 
-def _folders(memberships: str, mounts: str) -> Iterator[Path]:
+def _cgroup_directories(memberships: str, mounts: str) -> Iterator[Path]:
     """The process's groups, and all visible groups above them: their limits count too."""
     groups = re.findall(r"^\d+:([^:\n]*):(/.*)$", memberships, re.MULTILINE)
     for root, point, second, options in re.findall(
@@ -43,7 +43,7 @@ def unescape_path(field: str) -> Path:
     return Path(re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), field))
 
 
-def _numbers(folder: Path, *names: str) -> list[int]:
+def _read_limit_values(folder: Path, *names: str) -> list[int]:
     """The numbers in these files, without those that mean "no limit"."""
     found: list[int] = []
     for name in names:

@@ -44,7 +44,7 @@ def _prctl(option: int, value: int) -> None:
         raise OSError(ctypes.get_errno(), f"prctl({option}) failed")
 
 
-def _if_offered(name: str, *arguments: int) -> int | None:
+def _call_if_supported(name: str, *arguments: int) -> int | None:
     """The result of this function of ``os``; None if Python was built without it, or the system does not offer it."""
     try:
         return int(getattr(os, name)(*arguments)) if hasattr(os, name) else None
@@ -57,7 +57,7 @@ def _if_offered(name: str, *arguments: int) -> int | None:
 # A tree of processes ----------------------------------------------------------------------------------------------
 
 
-def lead_tree() -> None:
+def become_tree_root() -> None:
     """Make this process the head of all that are forked below it from here on: it can end them all, orphans too."""
     _prctl(PR_SET_CHILD_SUBREAPER, 1)
 
@@ -73,13 +73,13 @@ def end_with_parent(number: int = signal.SIGKILL) -> None:
 _setsid = os.setsid
 
 
-def leave_terminal() -> None:
+def detach_from_terminal() -> None:
     """Keep the terminal's signals, as Ctrl-C, from this child of a tree's head and from all below it. ``os.setsid`` may
     be this function meanwhile."""
     _setsid()
 
 
-def close_inherited(kept: Iterable[int]) -> None:
+def close_inherited_fds(kept: Iterable[int]) -> None:
     """Close all descriptors but the standard ones and ``kept``."""
     last = 2
     for descriptor in sorted(descriptor for descriptor in kept if descriptor > 2):
@@ -89,7 +89,7 @@ def close_inherited(kept: Iterable[int]) -> None:
     os.closerange(last + 1, max(last + 1, *map(int, os.listdir("/proc/self/fd"))) + 1)
 
 
-def set_title(title: str) -> None:
+def set_process_title(title: str) -> None:
     """Name this process for those who list processes."""
     setproctitle(title)
 
@@ -112,7 +112,7 @@ def children(pid: int) -> list[int]:
 
 
 def _is_child(pid: int, parent: int) -> bool:
-    return _stat(f"/proc/{pid}/stat")[1:2] == [str(parent)]
+    return _read_stat_fields(f"/proc/{pid}/stat")[1:2] == [str(parent)]
 
 
 def descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
@@ -128,29 +128,29 @@ def descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
     return found
 
 
-def any_below() -> bool:
+def has_live_descendants() -> bool:
     """Whether a process that was forked below this one still runs. Only for the head of a tree that is being ended."""
     return bool(children(os.getpid()))
 
 
-def watch_ends(pids: Sequence[int], life: Path) -> dict[int, int]:
+def watch_process_exits(pids: Sequence[int], life: Path) -> dict[int, int]:
     """Descriptors that become readable when a process ends, each with the pid of that process.
 
     The last of ``pids`` listens at the unix socket ``life``, and ends when one of the others does. Raises
     ``ProcessLookupError`` if one has ended already.
     """
-    ends = {held: pid for pid in pids if (held := _if_offered("pidfd_open", pid)) is not None}
+    ends = {held: pid for pid in pids if (held := _call_if_supported("pidfd_open", pid)) is not None}
     if ends:
         return ends
-    with short_name(life) as name:
-        return portable.watch_ends(pids, Path(name))
+    with short_socket_path(life) as name:
+        return portable.watch_process_exits(pids, Path(name))
 
 
 def kill_child(pid: int, parent: int) -> bool:
     """Kill this process if it is a child of ``parent``. Returns whether it was: another process may have the pid."""
     held = None
     try:
-        held = _if_offered("pidfd_open", pid)
+        held = _call_if_supported("pidfd_open", pid)
         if not _is_child(pid, parent):
             return False
         if held is None:
@@ -165,7 +165,7 @@ def kill_child(pid: int, parent: int) -> bool:
             os.close(held)
 
 
-def parent_start() -> str:
+def parent_start_time() -> str:
     """When the parent was started: with its pid, this names one process among all that the system ever runs."""
     with open(f"/proc/{os.getppid()}/stat", encoding="utf-8", errors="replace") as source:
         return source.read().rpartition(")")[2].split()[19]
@@ -178,22 +178,22 @@ def activity(pid: int) -> tuple[str, int]:
         threads = os.listdir(f"/proc/{pid}/task")
     except OSError:
         return "", 0
-    states = "".join((_stat(f"/proc/{pid}/task/{thread}/stat") or [""])[0] for thread in threads)
-    fields = _stat(f"/proc/{pid}/stat")
+    states = "".join((_read_stat_fields(f"/proc/{pid}/task/{thread}/stat") or [""])[0] for thread in threads)
+    fields = _read_stat_fields(f"/proc/{pid}/stat")
     return states, int(fields[11]) + int(fields[12]) if fields else 0
 
 
 def is_stopped(pid: int) -> bool:
     """Whether the process was stopped by a signal or a debugger, and does nothing until it is let go on."""
-    return _stat(f"/proc/{pid}/stat")[:1] in (["T"], ["t"])
+    return _read_stat_fields(f"/proc/{pid}/stat")[:1] in (["T"], ["t"])
 
 
-def living(pids: Collection[int]) -> set[int]:
+def running_pids(pids: Collection[int]) -> set[int]:
     """Those of these processes that run. One that has ended, and that its parent has not collected, does not."""
-    return {pid for pid in pids if _stat(f"/proc/{pid}/stat")[:1] not in ([], ["Z"])}
+    return {pid for pid in pids if _read_stat_fields(f"/proc/{pid}/stat")[:1] not in ([], ["Z"])}
 
 
-def memory(pids: Iterable[int]) -> int:
+def memory_used_bytes(pids: Iterable[int]) -> int:
     """What these processes hold together, in bytes (PSS: what they share is counted once)."""
     total = 0
     for pid in pids:
@@ -204,7 +204,7 @@ def memory(pids: Iterable[int]) -> int:
     return total
 
 
-def _stat(path: str) -> list[str]:
+def _read_stat_fields(path: str) -> list[str]:
     """The fields from the state on. The process name before them may itself hold blanks and closing brackets."""
     try:
         return Path(path).read_text(errors="replace").rpartition(")")[2].split()
@@ -215,22 +215,22 @@ def _stat(path: str) -> list[str]:
 # Waking a loop ----------------------------------------------------------------------------------------------------
 
 
-def wake_pipe() -> tuple[int, int]:
+def open_wakeup_pipe() -> tuple[int, int]:
     """A pipe whose ends never wait: for ``signal.set_wakeup_fd``."""
     return os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
 
 
-def new_flag() -> int:
+def create_flag_fd() -> int:
     """A descriptor that is readable while its flag is up. A signal handler may raise it."""
     return os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
 
 
-def raise_flag(flag: int) -> None:
-    """Put the flag up, until ``take_flag``."""
+def set_flag(flag: int) -> None:
+    """Put the flag up, until ``test_and_clear_flag``."""
     os.eventfd_write(flag, 1)
 
 
-def take_flag(flag: int) -> bool:
+def test_and_clear_flag(flag: int) -> bool:
     """Take the flag down. Returns whether it was up."""
     try:
         os.eventfd_read(flag)
@@ -245,7 +245,7 @@ _CREDENTIALS = struct.Struct("3i")
 
 
 @contextlib.contextmanager
-def short_name(path: Path) -> Iterator[str]:
+def short_socket_path(path: Path) -> Iterator[str]:
     """A name for the path that fits a socket address (108 bytes), while the context lasts."""
     directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -254,22 +254,22 @@ def short_name(path: Path) -> Iterator[str]:
         os.close(directory)
 
 
-def same_user(sock: socket.socket) -> bool:
+def peer_is_same_user(sock: socket.socket) -> bool:
     """Whether the process at the other end of a unix socket is one of our user's."""
-    return _peer(sock)[1] == os.getuid()
+    return _peer_credentials(sock)[1] == os.getuid()
 
 
 def peer_pid(sock: socket.socket) -> int:
     """The process at the other end of a unix socket; 0 if the system does not tell."""
-    return _peer(sock)[0]
+    return _peer_credentials(sock)[0]
 
 
-def _peer(sock: socket.socket) -> tuple[int, int]:
+def _peer_credentials(sock: socket.socket) -> tuple[int, int]:
     pid, user, _ = _CREDENTIALS.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
     return pid, user
 
 
-def expect_descriptors(inbox: socket.socket) -> None:
+def enable_descriptor_passing(inbox: socket.socket) -> None:
     """Prepare a datagram socket for ``receive_descriptors``."""
     inbox.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
 
@@ -311,17 +311,17 @@ def send_file(target: int, source: int, position: int, size: int) -> int:
     return os.sendfile(target, source, position, size)
 
 
-def cork(sock: socket.socket, corked: bool) -> None:
+def set_tcp_cork(sock: socket.socket, corked: bool) -> None:
     """While a TCP socket is corked, only full segments leave."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, corked)
 
 
-def wake_at(sock: socket.socket, size: int) -> None:
+def set_receive_low_watermark(sock: socket.socket, size: int) -> None:
     """Let a TCP socket count as readable only with ``size`` bytes, with a full buffer, or at its end."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
 
 
-def prepare_stream(sock: socket.socket, buffer: int) -> None:
+def configure_stream_socket(sock: socket.socket, buffer: int) -> None:
     """Set the socket's buffers to ``buffer`` bytes (0: as they are), and let small frames of TCP leave at once."""
     if buffer:
         for option in (socket.SO_SNDBUF, socket.SO_RCVBUF):
@@ -330,7 +330,9 @@ def prepare_stream(sock: socket.socket, buffer: int) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 
-def notice_lost_peer(sock: socket.socket, *, unanswered_ms: int, idle_s: int, interval_s: int, probes: int) -> None:
+def enable_dead_peer_detection(
+    sock: socket.socket, *, unanswered_ms: int, idle_s: int, interval_s: int, probes: int
+) -> None:
     """Have the connection fail if the peer's host is gone: while data waits for it, and while nothing is said."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, unanswered_ms)
@@ -340,7 +342,7 @@ def notice_lost_peer(sock: socket.socket, *, unanswered_ms: int, idle_s: int, in
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, probes)
 
 
-def mark_port(number: int) -> int:
+def reserve_port(number: int) -> int:
     """Mark a port of this network namespace for the holder of the returned descriptor. Raises ``OSError`` if another
     process has marked it."""
     mark = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -352,7 +354,7 @@ def mark_port(number: int) -> int:
     return mark.detach()
 
 
-def first_outgoing_port() -> int:
+def first_ephemeral_port() -> int:
     """The lowest port that the kernel gives to outgoing connections."""
     try:
         return int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
@@ -372,7 +374,7 @@ RWF_NOWAIT = 8
 _preadv2 = getattr(_libc, "preadv64v2", getattr(_libc, "preadv2", None))
 
 
-def write_pieces(fd: int, pieces: Sequence[bytes | bytearray | memoryview], at: int) -> int:
+def write_buffers(fd: int, pieces: Sequence[bytes | bytearray | memoryview], at: int) -> int:
     """Write the pieces at position ``at``; returns the bytes written, which may be fewer than asked."""
     return os.pwrite(fd, pieces[0], at) if len(pieces) == 1 else os.pwritev(fd, pieces, at)
 
@@ -392,7 +394,7 @@ def is_cached(fd: int, position: int, size: int) -> bool:
     return True
 
 
-def load(fd: int, position: int, size: int) -> None:
+def load_into_page_cache(fd: int, position: int, size: int) -> None:
     """Bring these bytes into the page cache. Raises ``OSError``."""
     os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_RANDOM)
     os.posix_fadvise(fd, position, size, os.POSIX_FADV_WILLNEED)
@@ -404,10 +406,10 @@ def load(fd: int, position: int, size: int) -> None:
 def sync_data(fd: int) -> None:
     """Wait until the file's bytes and its size are on the device."""
     os.fdatasync(fd)
-    _check_journal(fd)
+    _check_ext4_journal(fd)
 
 
-def _check_journal(fd: int) -> None:
+def _check_ext4_journal(fd: int) -> None:
     """Raise ``OSError`` if this file is on an ext4 whose journal has failed, also through a container's overlay.
 
     Only a sync that waits for a failing commit gets its error. A later sync succeeds, although its file's new size was
@@ -417,7 +419,7 @@ def _check_journal(fd: int) -> None:
     number = ctypes.get_errno() if _libc.fremovexattr(fd, b"user.logeion.absent") else 0
     if number not in (errno.EROFS, errno.EIO):
         return
-    if _file_system(f"/proc/self/fd/{fd}") not in (EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC):
+    if _file_system_type(f"/proc/self/fd/{fd}") not in (EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC):
         return
     if not os.fstatvfs(fd).f_flag & os.ST_RDONLY:
         raise OSError(number, os.strerror(number))
@@ -425,7 +427,7 @@ def _check_journal(fd: int) -> None:
     os.fsync(fd)
 
 
-def allocate(fd: int, at: int, size: int) -> bool:
+def allocate_blocks(fd: int, at: int, size: int) -> bool:
     """Give this part of a file blocks, without writing them. Returns False if the file has got no new blocks."""
     before = os.fstat(fd).st_blocks
     # Not ``os.posix_fallocate``, which falls back to zeros that a file system may compress.
@@ -433,39 +435,39 @@ def allocate(fd: int, at: int, size: int) -> bool:
     return not failed and os.fstat(fd).st_blocks > before
 
 
-def begin_writing(fd: int) -> None:
+def start_writeback(fd: int) -> None:
     """Let the kernel begin to write the file's bytes. This makes nothing durable and reports no error."""
     _libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE)
 
 
-def can_sync_all(path: str) -> bool:
-    """Whether ``sync_all`` makes this directory's file system durable and reports every error: ext4 on a recent
+def can_sync_file_system(path: str) -> bool:
+    """Whether ``sync_file_system`` makes this directory's file system durable and reports every error: ext4 on a recent
     kernel."""
-    return int(os.uname().release.partition(".")[0]) >= SYNCFS_SINCE and _file_system(path) == EXT4_SUPER_MAGIC
+    return int(os.uname().release.partition(".")[0]) >= SYNCFS_SINCE and _file_system_type(path) == EXT4_SUPER_MAGIC
 
 
-def _file_system(path: str) -> int:
+def _file_system_type(path: str) -> int:
     found = (ctypes.c_long * 64)()  # a struct statfs, which begins with the type of the file system
     return int(found[0]) if _libc.statfs(os.fsencode(path), found) == 0 else 0
 
 
-def sync_all(path: str) -> None:
+def sync_file_system(path: str) -> None:
     """Wait until all files and names of the file system that has this directory are on the device."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        _raise_if(_libc.syncfs(fd))
+        _raise_errno_if(_libc.syncfs(fd))
         # On Linux 6.1 syncfs succeeds without writing, once an error has stopped the file system.
-        sync_names(fd)
+        sync_directory(fd)
     finally:
         os.close(fd)
 
 
-def check_written(fd: int) -> None:
+def check_writeback_error(fd: int) -> None:
     """Raise the error with which the kernel could not write this file's bytes, if this open file has not had it yet."""
-    _raise_if(_libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE))
+    _raise_errno_if(_libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE))
 
 
-def _raise_if(failed: int) -> None:
+def _raise_errno_if(failed: int) -> None:
     if failed:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))
@@ -478,12 +480,12 @@ def dirty_bytes() -> int:
 
 
 @functools.cache
-def allowance() -> tuple[int, int | None]:
+def cpu_and_memory_limits() -> tuple[int, int | None]:
     """The cores that this process may use, and its limit on memory in bytes, if it has one."""
     cores = min(os.cpu_count() or 1, len(os.sched_getaffinity(0)))
     with contextlib.suppress(OSError):
         texts = (os.fsdecode(Path("/proc/self", name).read_bytes()) for name in ("cgroup", "mountinfo"))
-        quota, most_bytes = cgroups.limits(*texts)
+        quota, most_bytes = cgroups.read_cpu_memory_limits(*texts)
         return min(cores, quota or cores), most_bytes
     return cores, None
 
@@ -500,16 +502,16 @@ def give_back_memory() -> None:
         _libc.malloc_trim(ctypes.c_size_t(0))
 
 
-def sync_names(fd: int) -> None:
+def sync_directory(fd: int) -> None:
     """Wait until the names in this open directory are on the device."""
     os.fsync(fd)
-    _check_journal(fd)
+    _check_ext4_journal(fd)
 
 
 def copy_range(source: int, target: int, size: int, at: int) -> int:
     """Copy up to ``size`` bytes at position ``at`` of one file to the same position of the other. Returns the bytes
     copied; 0 at the source's end."""
-    copied = _if_offered("copy_file_range", source, target, size, at, at)
+    copied = _call_if_supported("copy_file_range", source, target, size, at, at)
     return portable.copy_range(source, target, size, at) if copied is None else copied
 
 
@@ -560,7 +562,7 @@ def ignores_case(directory: Path) -> bool:
 # Standard output --------------------------------------------------------------------------------------------------
 
 
-def write_now(descriptor: int, data: bytes, piece: int) -> int:
+def write_nonblocking(descriptor: int, data: bytes, piece: int) -> int:
     """Write to a pipe or a terminal that others use too, without waiting. Returns the bytes taken; a pipe takes
     ``piece`` bytes in one piece, even beside other writers. Raises ``OSError``."""
     try:
@@ -569,7 +571,7 @@ def write_now(descriptor: int, data: bytes, piece: int) -> int:
     except PermissionError:
         # It is another user's, after sudo or su.
         if stat.S_ISFIFO(os.fstat(descriptor).st_mode):
-            return by_splice(descriptor, data[:piece])
+            return write_by_splice(descriptor, data[:piece])
         return os.write(descriptor, data) if select.select([], [descriptor], [], 0)[1] else 0
     try:
         return os.write(own, data)
@@ -577,7 +579,7 @@ def write_now(descriptor: int, data: bytes, piece: int) -> int:
         os.close(own)
 
 
-def by_splice(descriptor: int, data: bytes) -> int:
+def write_by_splice(descriptor: int, data: bytes) -> int:
     """From pipe to pipe, a single call can be asked not to wait."""
     source, target = os.pipe2(os.O_CLOEXEC)
     try:

@@ -60,10 +60,10 @@ class _Kin:
 
     def before_fork(self) -> None:
         if not self.alive:
-            self.forget()
+            self.close_descendant_pipe()
             self.alive, self.below = os.pipe(), os.pipe()
 
-    def in_child(self) -> None:
+    def after_fork_in_child(self) -> None:
         os.close(self.alive[1])
         os.close(self.below[0])
         self.above.append(self.alive[0])
@@ -71,13 +71,13 @@ class _Kin:
         self.alive = self.below = ()
         self.parent_born, self.born = self.born, time.time_ns()
 
-    def dismiss(self) -> None:
+    def signal_descendants_to_exit(self) -> None:
         """Tell all below to end, and be told when they have."""
         for descriptor in (*self.alive, *self.below[1:]):
             os.close(descriptor)
         self.alive, self.below = (), self.below[:1]
 
-    def forget(self) -> None:
+    def close_descendant_pipe(self) -> None:
         """No process is below."""
         for descriptor in self.below:
             os.close(descriptor)
@@ -87,12 +87,12 @@ class _Kin:
 _kin = _Kin()
 
 
-def lead_tree() -> None:
+def become_tree_root() -> None:
     _kin.head = len(_kin.above)
     _kin.born = _kin.born or time.time_ns()
     if not _kin.hooked:
         _kin.hooked = True
-        os.register_at_fork(before=_kin.before_fork, after_in_child=_kin.in_child)
+        os.register_at_fork(before=_kin.before_fork, after_in_child=_kin.after_fork_in_child)
     # All processes below inherit the answer.
     boot_id()
 
@@ -105,12 +105,12 @@ def end_with_parent(number: int = signal.SIGKILL) -> None:
     # The thread takes no signals: they must wake the main thread.
     before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
-        threading.Thread(target=_end_with, args=(ends, number), name="parent", daemon=True).start()
+        threading.Thread(target=_signal_on_ancestor_exit, args=(ends, number), name="parent", daemon=True).start()
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
-def _end_with(ends: list[int], number: int) -> None:
+def _signal_on_ancestor_exit(ends: list[int], number: int) -> None:
     poll = select.poll()
     for end in ends:
         poll.register(end, select.POLLIN)
@@ -118,11 +118,11 @@ def _end_with(ends: list[int], number: int) -> None:
     os.kill(os.getpid(), number)
 
 
-def leave_terminal() -> None:
+def detach_from_terminal() -> None:
     os.setpgid(0, 0)
 
 
-def close_inherited(kept: Iterable[int]) -> None:
+def close_inherited_fds(kept: Iterable[int]) -> None:
     """The limit may be infinite, so the open descriptors are listed."""
     spared = {0, 1, 2, *kept, *_kin.above, *_kin.held}
     for name in os.listdir("/dev/fd"):
@@ -132,7 +132,7 @@ def close_inherited(kept: Iterable[int]) -> None:
                 os.close(int(name))
 
 
-def set_title(title: str) -> None:
+def set_process_title(title: str) -> None:
     """On macOS there are no titles: a forked process that sets one crashes in Apple's libraries."""
     if sys.platform != "darwin":
         from setproctitle import setproctitle
@@ -151,14 +151,14 @@ def raise_descriptor_limit() -> None:
 
 
 def children(pid: int) -> list[int]:
-    return [int(row[0]) for row in _listed("ppid") if int(row[1]) == pid]
+    return [int(row[0]) for row in _run_ps("ppid") if int(row[1]) == pid]
 
 
 def descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
     """An orphan belongs to the process that leads its process group."""
     found = list(pids)
     below: dict[int, list[int]] = {}
-    for pid, parent, group in (map(int, row) for row in _listed("ppid", "pgid")):
+    for pid, parent, group in (map(int, row) for row in _run_ps("ppid", "pgid")):
         for above in {parent, group} - {pid}:
             below.setdefault(above, []).append(pid)
     seen = set(found)
@@ -169,22 +169,22 @@ def descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
     return found
 
 
-def any_below() -> bool:
+def has_live_descendants() -> bool:
     """Also tells all below to end, so that an orphan that no list shows ends, too."""
     if _kin.alive:
-        _kin.dismiss()
+        _kin.signal_descendants_to_exit()
     if _kin.below and not select.select(_kin.below, [], [], 0)[0]:
         return True
-    _kin.forget()
+    _kin.close_descendant_pipe()
     return False
 
 
-def watch_ends(pids: Sequence[int], life: Path) -> dict[int, int]:
+def watch_process_exits(pids: Sequence[int], life: Path) -> dict[int, int]:
     """A connection to the last process ends with that process."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     sock.setblocking(False)
     try:
-        with short_name(life) as name:
+        with short_socket_path(life) as name:
             sock.connect(name)
     except OSError as error:
         sock.close()
@@ -201,20 +201,20 @@ def kill_child(pid: int, parent: int) -> bool:
     return True
 
 
-def parent_start() -> str:
+def parent_start_time() -> str:
     """Noted by the parent before it forked this process."""
     return str(_kin.parent_born)
 
 
 def activity(pid: int) -> tuple[str, int]:
     """One letter for the whole process. macOS calls a long sleep I, and a wait for the disk U."""
-    for _, state, used in _listed("stat", "time", of=[pid]):
+    for _, state, used in _run_ps("stat", "time", of=[pid]):
         letter = {"I": "S", "U": "D"}.get(state[0], state[0])
-        return letter, _hundredths(used)
+        return letter, _parse_cpu_centiseconds(used)
     return "", 0
 
 
-def _hundredths(used: str) -> int:
+def _parse_cpu_centiseconds(used: str) -> int:
     """CPU time as ``ps`` writes it, [days-][hours:]minutes:seconds[.hundredths], in hundredths of a second."""
     days, _, clock = used.rpartition("-")
     seconds = 0.0
@@ -227,16 +227,16 @@ def is_stopped(pid: int) -> bool:
     return activity(pid)[0] in ("T", "t")
 
 
-def living(pids: Collection[int]) -> set[int]:
-    return {int(row[0]) for row in _listed("stat", of=pids) if row[1][0] != "Z"}
+def running_pids(pids: Collection[int]) -> set[int]:
+    return {int(row[0]) for row in _run_ps("stat", of=pids) if row[1][0] != "Z"}
 
 
-def memory(pids: Iterable[int]) -> int:
+def memory_used_bytes(pids: Iterable[int]) -> int:
     """RSS: what processes share is counted for each of them."""
-    return sum(int(row[1]) * 1024 for row in _listed("rss", of=list(pids)))
+    return sum(int(row[1]) * 1024 for row in _run_ps("rss", of=list(pids)))
 
 
-def _listed(*columns: str, of: Collection[int] | None = None) -> list[list[str]]:
+def _run_ps(*columns: str, of: Collection[int] | None = None) -> list[list[str]]:
     """What ``ps`` says of these processes, or of all: a row for each, with its pid first."""
     if of is not None and not any(of):
         return []
@@ -262,26 +262,26 @@ def _listed(*columns: str, of: Collection[int] | None = None) -> list[list[str]]
 _flags: dict[int, int] = {}
 
 
-def wake_pipe() -> tuple[int, int]:
+def open_wakeup_pipe() -> tuple[int, int]:
     reading, writing = os.pipe()
     os.set_blocking(reading, False)
     os.set_blocking(writing, False)
     return reading, writing
 
 
-def new_flag() -> int:
+def create_flag_fd() -> int:
     """A pipe: the flag is up while a byte is in it."""
-    reading, writing = wake_pipe()
+    reading, writing = open_wakeup_pipe()
     _flags[reading] = writing
     return reading
 
 
-def raise_flag(flag: int) -> None:
+def set_flag(flag: int) -> None:
     with contextlib.suppress(BlockingIOError):
         os.write(_flags[flag], b"!")
 
 
-def take_flag(flag: int) -> bool:
+def test_and_clear_flag(flag: int) -> bool:
     try:
         while len(os.read(flag, 4096)) == 4096:
             pass
@@ -294,7 +294,7 @@ def take_flag(flag: int) -> bool:
 
 
 @contextlib.contextmanager
-def short_name(path: Path) -> Iterator[str]:
+def short_socket_path(path: Path) -> Iterator[str]:
     """A link in /tmp leads to the directory of a path that is too long."""
     if len(os.fsencode(path)) <= SOCKET_NAME_MAX:
         yield str(path)
@@ -307,7 +307,7 @@ def short_name(path: Path) -> Iterator[str]:
         os.unlink(link)
 
 
-def same_user(sock: socket.socket) -> bool:
+def peer_is_same_user(sock: socket.socket) -> bool:
     """No other user gets this far: the sockets are in ``run/``, a directory of mode 0700."""
     return True
 
@@ -316,12 +316,12 @@ def peer_pid(sock: socket.socket) -> int:
     return 0
 
 
-def expect_descriptors(inbox: socket.socket) -> None:
+def enable_descriptor_passing(inbox: socket.socket) -> None:
     pass
 
 
 def receive_descriptors(inbox: socket.socket, size: int, most: int) -> tuple[bytes, list[int], bool]:
-    """As for ``same_user``, the directory's mode keeps other users out."""
+    """As for ``peer_is_same_user``, the directory's mode keeps other users out."""
     data, ancillary, flags, _ = inbox.recvmsg(size, socket.CMSG_SPACE(most * array.array("i").itemsize))
     descriptors = array.array("i")
     for level, kind, content in ancillary:
@@ -360,36 +360,38 @@ def send_file(target: int, source: int, position: int, size: int) -> int:
     return os.write(target, data) if data else 0
 
 
-def cork(sock: socket.socket, corked: bool) -> None:
+def set_tcp_cork(sock: socket.socket, corked: bool) -> None:
     """Nothing: the TCP_NOPUSH of macOS does not send the rest when it is taken back."""
 
 
-def wake_at(sock: socket.socket, size: int) -> None:
+def set_receive_low_watermark(sock: socket.socket, size: int) -> None:
     """Nothing: the socket is readable with every byte, which only costs more turns."""
 
 
-def prepare_stream(sock: socket.socket, buffer: int) -> None:
+def configure_stream_socket(sock: socket.socket, buffer: int) -> None:
     """macOS refuses large buffers, and any option once the peer has gone. The next read tells of that."""
     for option in (socket.SO_SNDBUF, socket.SO_RCVBUF):
         size = buffer
-        while size >= BUFFER_MIN and not _set(sock, socket.SOL_SOCKET, option, size):
+        while size >= BUFFER_MIN and not _try_set_socket_option(sock, socket.SOL_SOCKET, option, size):
             size //= 2
     if sock.family in (socket.AF_INET, socket.AF_INET6):
-        _set(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        _try_set_socket_option(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 
-def notice_lost_peer(sock: socket.socket, *, unanswered_ms: int, idle_s: int, interval_s: int, probes: int) -> None:
+def enable_dead_peer_detection(
+    sock: socket.socket, *, unanswered_ms: int, idle_s: int, interval_s: int, probes: int
+) -> None:
     """Options that this system lacks are left out. There is none for unanswered data: TCP itself gives up later."""
-    _set(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    _set(sock, socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    _try_set_socket_option(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    _try_set_socket_option(sock, socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     # TCP_KEEPALIVE is what macOS calls TCP_KEEPIDLE.
     idle = {"TCP_KEEPIDLE": idle_s, "TCP_KEEPALIVE": idle_s}
     for name, value in (idle | {"TCP_KEEPINTVL": interval_s, "TCP_KEEPCNT": probes}).items():
         if (option := getattr(socket, name, None)) is not None:
-            _set(sock, socket.IPPROTO_TCP, option, value)
+            _try_set_socket_option(sock, socket.IPPROTO_TCP, option, value)
 
 
-def _set(sock: socket.socket, level: int, option: int, value: int) -> bool:
+def _try_set_socket_option(sock: socket.socket, level: int, option: int, value: int) -> bool:
     try:
         sock.setsockopt(level, option, value)
     except OSError:
@@ -397,7 +399,7 @@ def _set(sock: socket.socket, level: int, option: int, value: int) -> bool:
     return True
 
 
-def mark_port(number: int) -> int:
+def reserve_port(number: int) -> int:
     """The mark of a TCP port is the UDP port of the same number on loopback."""
     mark = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     try:
@@ -408,7 +410,7 @@ def mark_port(number: int) -> int:
     return mark.detach()
 
 
-def first_outgoing_port() -> int:
+def first_ephemeral_port() -> int:
     """macOS begins at 49152, other systems lower."""
     return 32_768
 
@@ -416,7 +418,7 @@ def first_outgoing_port() -> int:
 # Files ------------------------------------------------------------------------------------------------------------
 
 
-def write_pieces(fd: int, pieces: Sequence[bytes | bytearray | memoryview], at: int) -> int:
+def write_buffers(fd: int, pieces: Sequence[bytes | bytearray | memoryview], at: int) -> int:
     """Older versions of macOS lack ``pwritev``."""
     return os.pwrite(fd, pieces[0] if len(pieces) == 1 else b"".join(pieces), at)
 
@@ -425,7 +427,7 @@ def is_cached(fd: int, position: int, size: int) -> bool:
     return True
 
 
-def load(fd: int, position: int, size: int) -> None:
+def load_into_page_cache(fd: int, position: int, size: int) -> None:
     for at in range(position, position + size, PIECE):
         os.pread(fd, PIECE, at)
 
@@ -446,25 +448,25 @@ def sync_data(fd: int) -> None:
     os.fsync(fd)
 
 
-def allocate(fd: int, at: int, size: int) -> bool:
+def allocate_blocks(fd: int, at: int, size: int) -> bool:
     """Only a write gives a file blocks."""
     return False
 
 
-def begin_writing(fd: int) -> None:
+def start_writeback(fd: int) -> None:
     """It begins with the sync."""
 
 
-def can_sync_all(path: str) -> bool:
+def can_sync_file_system(path: str) -> bool:
     """``sync`` may return before the bytes are written."""
     return False
 
 
-def sync_all(path: str) -> None:
+def sync_file_system(path: str) -> None:
     raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
 
 
-def check_written(fd: int) -> None:
+def check_writeback_error(fd: int) -> None:
     sync_data(fd)
 
 
@@ -473,7 +475,7 @@ def dirty_bytes() -> int:
 
 
 @functools.cache
-def allowance() -> tuple[int, int | None]:
+def cpu_and_memory_limits() -> tuple[int, int | None]:
     """All cores, and no limit on memory: a Mac has no control groups."""
     return os.cpu_count() or 1, None
 
@@ -486,7 +488,7 @@ def give_back_memory() -> None:
     """POSIX has no call for that."""
 
 
-def sync_names(fd: int) -> None:
+def sync_directory(fd: int) -> None:
     sync_data(fd)
 
 
@@ -539,12 +541,12 @@ def ignores_case(directory: Path) -> bool:
 # Standard output --------------------------------------------------------------------------------------------------
 
 
-def write_now(descriptor: int, data: bytes, piece: int) -> int:
+def write_nonblocking(descriptor: int, data: bytes, piece: int) -> int:
     """A terminal is opened once more by its name. A pipe has none: it is asked first whether it takes one piece."""
     found = os.fstat(descriptor)
     if not stat.S_ISFIFO(found.st_mode):
         with contextlib.suppress(PermissionError, FileNotFoundError):
-            own = os.open(_terminal(descriptor, found.st_rdev), os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY)
+            own = os.open(_terminal_name(descriptor, found.st_rdev), os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY)
             try:
                 return os.write(own, data)
             finally:
@@ -553,6 +555,6 @@ def write_now(descriptor: int, data: bytes, piece: int) -> int:
 
 
 @functools.lru_cache(maxsize=4)
-def _terminal(descriptor: int, device: int) -> str:
+def _terminal_name(descriptor: int, device: int) -> str:
     """Its name, which takes long to find."""
     return os.ttyname(descriptor)

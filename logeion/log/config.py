@@ -66,7 +66,7 @@ class TopicConfig(msgspec.Struct, frozen=True):
     field: str | tuple[str, ...] | None = None
     convert: Callable[[Any], Any] | None = None
 
-    def levels(self, text: str) -> dict[str, int]:
+    def required_feature_levels(self, text: str) -> dict[str, int]:
         """The level of each feature that this valid value needs."""
         needed = [need for need in self.needs if need.only_for is None or need.only_for(self.parse(text))]
         return {need.feature: need.level for need in sorted(needed, key=lambda need: need.level)}
@@ -91,7 +91,7 @@ class TopicConfig(msgspec.Struct, frozen=True):
             raise ConfigError(f"{self.name}={text!r}: {fault}")
         return value
 
-    def change(self, text: str) -> Value:
+    def parse_new_value(self, text: str) -> Value:
         """``parse`` for a newly set value. It refuses some values that ``parse`` still accepts from older logs."""
         if self.type in (INT, LONG, DOUBLE) and "_" in text:
             raise ConfigError(f"{self.name}={text!r} is not a valid {self.type}: write it without '_'")
@@ -99,7 +99,7 @@ class TopicConfig(msgspec.Struct, frozen=True):
             raise ConfigError(f"{self.name}={text!r}: the list has an empty item")
         return self.parse(text)
 
-    def show(self, text: str) -> str:
+    def format_value(self, text: str) -> str:
         """The value as Kafka writes it."""
         try:
             value = self.parse(text)
@@ -110,28 +110,28 @@ class TopicConfig(msgspec.Struct, frozen=True):
         return ",".join(dict.fromkeys(value)) if isinstance(value, list) else str(value)
 
 
-def _boolean(text: str) -> bool:
+def _parse_boolean(text: str) -> bool:
     lowered = text.strip().lower()
     if lowered not in ("true", "false"):
         raise ValueError
     return lowered == "true"
 
 
-def _list(text: str) -> list[str]:
+def _parse_list(text: str) -> list[str]:
     return [item.strip() for item in text.split(",") if item.strip()]
 
 
 _PARSERS: dict[str, Callable[[str], Value]] = {
-    BOOLEAN: _boolean,
+    BOOLEAN: _parse_boolean,
     STRING: str.strip,
     INT: int,
     LONG: int,
     DOUBLE: float,
-    LIST: _list,
+    LIST: _parse_list,
 }
 
 
-def between(low: float, high: float) -> Callable[[Value], str]:
+def range_validator(low: float, high: float) -> Callable[[Value], str]:
     def check(value: Value) -> str:
         # written so that NaN fails
         fine = isinstance(value, (int, float)) and low <= value <= high
@@ -140,37 +140,37 @@ def between(low: float, high: float) -> Callable[[Value], str]:
     return check
 
 
-def one_of(*allowed: str) -> Callable[[Value], str]:
+def choice_validator(*allowed: str) -> Callable[[Value], str]:
     def check(value: Value) -> str:
         return "" if value in allowed else f"must be one of {', '.join(allowed)}"
 
     return check
 
 
-def _policies(value: Value) -> str:
+def _check_cleanup_policy(value: Value) -> str:
     assert isinstance(value, list)
     if any(item not in ("delete", "compact") for item in value):
         return "must be delete, compact or both (delete,compact); empty keeps all records"
     return ""
 
 
-def _or(special: float, check: Callable[[Value], str]) -> Callable[[Value], str]:
+def _allow_special_value(special: float, check: Callable[[Value], str]) -> Callable[[Value], str]:
     return lambda value: "" if value == special else f"{check(value)}, or {special}" if check(value) else ""
 
 
-def is_on(text: str | None) -> bool:
+def is_true(text: str | None) -> bool:
     """Whether a valid boolean setting is set, and true."""
-    return text is not None and _boolean(text)
+    return text is not None and _parse_boolean(text)
 
 
-def anything(_value: Value) -> str:
+def accept_any_value(_value: Value) -> str:
     return ""
 
 
 _REPLICA = re.compile(r"[0-9]+:[0-9]+")
 
 
-def _replicas(value: Value) -> str:
+def _check_throttled_replicas(value: Value) -> str:
     assert isinstance(value, list)
     if value == ["*"] or all(_REPLICA.fullmatch(item) for item in value):
         return ""
@@ -180,7 +180,7 @@ def _replicas(value: Value) -> str:
 _CODECS = ("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd")
 
 
-def _row(
+def _define_config(
     name: str,
     kind: str,
     default: str,
@@ -196,7 +196,7 @@ def _row(
     return TopicConfig(name, kind, default, check, doc, needs, broker, field, convert)
 
 
-def _table(*rows: TopicConfig) -> dict[str, TopicConfig]:
+def _index_by_name(*rows: TopicConfig) -> dict[str, TopicConfig]:
     return {row.name: row for row in rows}
 
 
@@ -212,43 +212,51 @@ TOPIC_NAME, RECORD_NAME, TOPIC_RECORD_NAME = "TopicNameStrategy", "RecordNameStr
 _JAVA_PACKAGE = "io.confluent.kafka.serializers.subject."
 
 
-def _strategy(value: Value) -> str:
-    return one_of(TOPIC_NAME, RECORD_NAME, TOPIC_RECORD_NAME)(str(value).removeprefix(_JAVA_PACKAGE))
+def _check_subject_strategy(value: Value) -> str:
+    return choice_validator(TOPIC_NAME, RECORD_NAME, TOPIC_RECORD_NAME)(str(value).removeprefix(_JAVA_PACKAGE))
 
 
-def _validation_rows(part: str) -> list[TopicConfig]:
-    """These keys share two fields, which ``_validation`` computes from all of them."""
+def _schema_validation_configs(part: str) -> list[TopicConfig]:
+    """These keys share two fields, which ``_parse_schema_validation`` computes from all of them."""
     by_id = f"whether a record's {part} must name a schema of its subject"
     subject = f"which subject must have the schema of a record's {part}"
     rows: list[tuple[str, str, str, Callable[[Value], str], str]] = [
-        (f"confluent.{part}.schema.validation", BOOLEAN, "false", anything, by_id),
-        (f"redpanda.{part}.schema.id.validation", BOOLEAN, "false", anything, by_id),
-        (f"confluent.{part}.subject.name.strategy", STRING, _JAVA_PACKAGE + TOPIC_NAME, _strategy, subject),
-        (f"redpanda.{part}.subject.name.strategy", STRING, TOPIC_NAME, _strategy, subject),
-        (f"logeion.{part}.payload.validation", BOOLEAN, "false", anything, f"{by_id}, and fit that schema"),
+        (f"confluent.{part}.schema.validation", BOOLEAN, "false", accept_any_value, by_id),
+        (f"redpanda.{part}.schema.id.validation", BOOLEAN, "false", accept_any_value, by_id),
+        (
+            f"confluent.{part}.subject.name.strategy",
+            STRING,
+            _JAVA_PACKAGE + TOPIC_NAME,
+            _check_subject_strategy,
+            subject,
+        ),
+        (f"redpanda.{part}.subject.name.strategy", STRING, TOPIC_NAME, _check_subject_strategy, subject),
+        (f"logeion.{part}.payload.validation", BOOLEAN, "false", accept_any_value, f"{by_id}, and fit that schema"),
     ]
-    return [_row(*row, field=None, needs=SETTINGS_2) for row in rows]
+    return [_define_config(*row, field=None, needs=SETTINGS_2) for row in rows]
 
 
 # The keys by which a topic refuses records, under Confluent's and Redpanda's names.
-VALIDATION_CONFIGS: dict[str, TopicConfig] = _table(*_validation_rows("key"), *_validation_rows("value"))
+VALIDATION_CONFIGS: dict[str, TopicConfig] = _index_by_name(
+    *_schema_validation_configs("key"), *_schema_validation_configs("value")
+)
 
 # The keys of a topic that is a copy. Only a cluster's administrator may change them, and no node has a default.
-MIRROR_CONFIGS: dict[str, TopicConfig] = _table(
-    _row(
+MIRROR_CONFIGS: dict[str, TopicConfig] = _index_by_name(
+    _define_config(
         MARK,
         STRING,
         "",
-        anything,
+        accept_any_value,
         "the mirror that writes this topic; clients can only read it",
         field="mirror",
         needs=MIRROR_1,
     ),
-    _row(
+    _define_config(
         SOURCE_ID,
         STRING,
         "",
-        anything,
+        accept_any_value,
         "the id of the topic from which a mirror has copied this one",
         field=None,
         needs=MIRROR_1,
@@ -256,359 +264,365 @@ MIRROR_CONFIGS: dict[str, TopicConfig] = _table(
 )
 
 _COPY_LAG_DOC = "in a tiered topic, the age at which a segment is closed so that it can be uploaded"
-_TIERING_CONFIGS = _table(
-    _row(
-        COPY_LAG, LONG, "3600000", between(1, LONG_MAX), _COPY_LAG_DOC, field="remote_copy_max_lag_ms", needs=TIERING_1
+_TIERING_CONFIGS = _index_by_name(
+    _define_config(
+        COPY_LAG,
+        LONG,
+        "3600000",
+        range_validator(1, LONG_MAX),
+        _COPY_LAG_DOC,
+        field="remote_copy_max_lag_ms",
+        needs=TIERING_1,
     )
 )
 
 # A topic's description has these keys only where they are set.
 RARE_CONFIGS: dict[str, TopicConfig] = VALIDATION_CONFIGS | MIRROR_CONFIGS | _TIERING_CONFIGS
 
-TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _table(
-    _row(
+TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _index_by_name(
+    _define_config(
         "cleanup.policy",
         LIST,
         "delete",
-        _policies,
+        _check_cleanup_policy,
         "delete old segments, compact by key, or both (KIP-71)",
         "log.cleanup.policy",
         field=("compact", "delete"),
         convert=lambda policies: ("compact" in policies, "delete" in policies),
         needs=(Level(_SETTINGS, 1, lambda policies: not policies),),
     ),
-    _row(
+    _define_config(
         "compression.gzip.level",
         INT,
         "-1",
-        _or(-1, between(1, 9)),
+        _allow_special_value(-1, range_validator(1, 9)),
         "compression level for compression.type=gzip; -1 is level 6",
         "compression.gzip.level",
         field="compression_gzip_level",
         needs=SETTINGS_1,
     ),
-    _row(
+    _define_config(
         "compression.lz4.level",
         INT,
         "9",
-        between(1, 17),
+        range_validator(1, 17),
         "compression level for compression.type=lz4; up to 9 is fast",
         "compression.lz4.level",
         field="compression_lz4_level",
         needs=SETTINGS_1,
     ),
-    _row(
+    _define_config(
         "compression.type",
         STRING,
         "producer",
-        one_of(*_CODECS),
+        choice_validator(*_CODECS),
         "the codec of stored batches; producer keeps each batch's own codec",
         "compression.type",
         field="compression_type",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "compression.zstd.level",
         INT,
         "3",
-        between(-131_072, 22),
+        range_validator(-131_072, 22),
         "compression level for compression.type=zstd",
         "compression.zstd.level",
         field="compression_zstd_level",
         needs=SETTINGS_1,
     ),
-    _row(
+    _define_config(
         "delete.retention.ms",
         LONG,
         "86400000",
-        between(*_ANY),
+        range_validator(*_ANY),
         "how long a compacted topic keeps tombstones; longer while a replica is out of sync",
         "log.cleaner.delete.retention.ms",
         field="delete_retention_ms",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "errors.deadletterqueue.group.enable",
         BOOLEAN,
         "false",
-        anything,
+        accept_any_value,
         "whether share groups may write their dead letters to this topic (KIP-1191)",
         field=None,
         needs=SHARE_2,
     ),
-    _row(
+    _define_config(
         "file.delete.delay.ms",
         LONG,
         "60000",
-        between(*_ANY),
+        range_validator(*_ANY),
         "how long a deleted segment's files stay, renamed to .deleted",
         "log.segment.delete.delay.ms",
         field="file_delete_delay_ms",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "flush.messages",
         LONG,
         str(LONG_MAX),
-        between(1, LONG_MAX),
+        range_validator(1, LONG_MAX),
         "with logeion.flush=interval: records between two syncs",
         "log.flush.interval.messages",
         field="flush_messages",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "flush.ms",
         LONG,
         str(LONG_MAX),
-        between(*_ANY),
+        range_validator(*_ANY),
         "with logeion.flush=interval: time between two syncs (1000 if not set)",
         "log.flush.interval.ms",
         field="flush_ms",
         convert=lambda ms: 1_000 if ms == LONG_MAX else ms,
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "follower.replication.throttled.replicas",
         LIST,
         "",
-        _replicas,
+        _check_throttled_replicas,
         "replicas that are throttled as followers (KIP-73)",
         field=None,
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "index.interval.bytes",
         INT,
         "4096",
-        between(0, INT_MAX),
+        range_validator(0, INT_MAX),
         "log bytes between two entries of the offset index",
         "log.index.interval.bytes",
         field="index_interval_bytes",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "leader.replication.throttled.replicas",
         LIST,
         "",
-        _replicas,
+        _check_throttled_replicas,
         "replicas that are throttled on the leader's side (KIP-73)",
         field=None,
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "local.retention.bytes",
         LONG,
         "-2",
-        between(-2, LONG_MAX),
+        range_validator(-2, LONG_MAX),
         "the size of a tiered partition on disk; -1 is no limit, -2 is retention.bytes",
         "log.local.retention.bytes",
         field="local_retention_bytes",
         needs=SETTINGS_1,
     ),
-    _row(
+    _define_config(
         "local.retention.ms",
         LONG,
         "-2",
-        between(-2, LONG_MAX),
+        range_validator(-2, LONG_MAX),
         "the age at which an uploaded segment leaves the disk; -1 is never, -2 is retention.ms",
         "log.local.retention.ms",
         field="local_retention_ms",
         needs=SETTINGS_1,
     ),
-    _row(
+    _define_config(
         "max.compaction.lag.ms",
         LONG,
         str(LONG_MAX),
-        between(1, LONG_MAX),
+        range_validator(1, LONG_MAX),
         "the longest time until a record is compacted (KIP-354)",
         "log.cleaner.max.compaction.lag.ms",
         field="max_compaction_lag_ms",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "max.message.bytes",
         INT,
         "1048588",
-        between(0, INT_MAX),
+        range_validator(0, INT_MAX),
         "the largest record batch: its size after compression, with its header",
         "message.max.bytes",
         field="max_message_bytes",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "message.timestamp.after.max.ms",
         LONG,
         "3600000",
-        between(*_ANY),
+        range_validator(*_ANY),
         "how far a record's timestamp may be ahead of the broker's clock (KIP-937)",
         "log.message.timestamp.after.max.ms",
         field="timestamp_after_max_ms",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "message.timestamp.before.max.ms",
         LONG,
         str(LONG_MAX),
-        between(*_ANY),
+        range_validator(*_ANY),
         "how far a record's timestamp may be behind the broker's clock (KIP-937)",
         "log.message.timestamp.before.max.ms",
         field="timestamp_before_max_ms",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "message.timestamp.type",
         STRING,
         "CreateTime",
-        one_of("CreateTime", "LogAppendTime"),
+        choice_validator("CreateTime", "LogAppendTime"),
         "a record's timestamp is set by the producer or by the broker (KIP-32)",
         "log.message.timestamp.type",
         field="log_append_time",
         convert=lambda kind: kind == "LogAppendTime",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "min.cleanable.dirty.ratio",
         DOUBLE,
         "0.5",
-        between(0, 1),
+        range_validator(0, 1),
         "the uncompacted share of the log at which compaction begins",
         "log.cleaner.min.cleanable.ratio",
         field="min_cleanable_dirty_ratio",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "min.compaction.lag.ms",
         LONG,
         "0",
-        between(*_ANY),
+        range_validator(*_ANY),
         "the shortest time until a record is compacted",
         "log.cleaner.min.compaction.lag.ms",
         field="min_compaction_lag_ms",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "min.insync.replicas",
         INT,
         "1",
-        between(1, INT_MAX),
+        range_validator(1, INT_MAX),
         "the number of in-sync replicas that acks=all needs",
         "min.insync.replicas",
         field="min_insync_replicas",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "preallocate",
         BOOLEAN,
         "false",
-        anything,
+        accept_any_value,
         "kept for Kafka's tools: a segment's file grows as it is written",
         "log.preallocate",
         field=None,
         needs=SETTINGS_1,
     ),
-    _row(
+    _define_config(
         NO_COPIES,
         BOOLEAN,
         "false",
-        anything,
+        accept_any_value,
         "stops the uploads of a tiered topic; its remote records stay readable",
         field="remote_log_copy_disable",
         needs=SETTINGS_1,
     ),
-    _row(
+    _define_config(
         "remote.log.delete.on.disable",
         BOOLEAN,
         "false",
-        anything,
+        accept_any_value,
         "allows switching remote.storage.enable off, which deletes the remote records",
         field=None,
         needs=SETTINGS_1,
     ),
-    _row(
+    _define_config(
         TIERED,
         BOOLEAN,
         "false",
-        anything,
+        accept_any_value,
         "whether closed segments are uploaded to the store (KIP-405)",
         field=None,
         needs=(*SETTINGS_1, Level(_TIERING, 1, bool)),
     ),
-    _row(
+    _define_config(
         "retention.bytes",
         LONG,
         "-1",
-        between(-LONG_MAX - 1, LONG_MAX),
+        range_validator(-LONG_MAX - 1, LONG_MAX),
         "the largest size of a partition; -1 is no limit",
         "log.retention.bytes",
         field="retention_bytes",
         needs=(Level(_SETTINGS, 1, lambda size: size < -1),),
     ),
-    _row(
+    _define_config(
         "retention.ms",
         LONG,
         "604800000",
-        between(-1, LONG_MAX),
+        range_validator(-1, LONG_MAX),
         "the age at which a segment is deleted, by its newest record; -1 is never",
         "log.retention.ms",
         field="retention_ms",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "segment.bytes",
         INT,
         "1073741824",
-        between(1024, INT_MAX),
+        range_validator(1024, INT_MAX),
         "the size at which a new segment begins; with exactly the default, sooner as the disk fills up",
         "log.segment.bytes",
         field="segment_bytes",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "segment.index.bytes",
         INT,
         "10485760",
-        between(4, INT_MAX),
+        range_validator(4, INT_MAX),
         "the size of an index at which a new segment begins",
         "log.index.size.max.bytes",
         field="segment_index_bytes",
         convert=lambda size: max(size, _TWO_INDEX_ENTRIES),
         needs=(Level(_SETTINGS, 1, lambda size: size < _TWO_INDEX_ENTRIES),),
     ),
-    _row(
+    _define_config(
         "segment.jitter.ms",
         LONG,
         "0",
-        between(*_ANY),
+        range_validator(*_ANY),
         "the most that is subtracted from segment.ms, at random",
         "log.roll.jitter.ms",
         field="segment_jitter_ms",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "segment.ms",
         LONG,
         "604800000",
-        between(1, LONG_MAX),
+        range_validator(1, LONG_MAX),
         "the age at which a new segment begins",
         "log.roll.ms",
         field="segment_ms",
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "unclean.leader.election.enable",
         BOOLEAN,
         "false",
-        anything,
+        accept_any_value,
         "whether a replica outside the ISR may become leader; records may then be lost",
         "unclean.leader.election.enable",
         field=None,
         needs=NO_LEVEL,
     ),
-    _row(
+    _define_config(
         "logeion.flush",
         STRING,
         "ack",
-        one_of("ack", "interval", "os"),
+        choice_validator("ack", "interval", "os"),
         "when to sync: ack is before each acknowledgement, interval is now and then, os is never",
         field="flush",
         needs=NO_LEVEL,
@@ -617,12 +631,12 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _table(
 
 
 # Settings of a log that no topic can override; the broker's value comes with the topic's configuration.
-BROKER_ONLY: dict[str, TopicConfig] = _table(
-    _row(
+BROKER_ONLY: dict[str, TopicConfig] = _index_by_name(
+    _define_config(
         "producer.id.expiration.ms",
         INT,
         "86400000",
-        between(1, INT_MAX),
+        range_validator(1, INT_MAX),
         "how long the broker remembers an idempotent producer after its last record",
         "producer.id.expiration.ms",
         field="producer_id_expiration_ms",
@@ -636,10 +650,10 @@ BROKER_NAMES: dict[str, str] = {row.broker: key for key, row in (TOPIC_CONFIGS |
 
 def validate(name: str, value: str) -> Value:
     """The parsed value of a topic config; raises ``ConfigError``, also for an unknown key."""
-    return _known_row(name).parse(value)
+    return _get_config_definition(name).parse(value)
 
 
-def _known_row(name: str) -> TopicConfig:
+def _get_config_definition(name: str) -> TopicConfig:
     known = TOPIC_CONFIGS.get(name)
     if known is None:
         raise ConfigError(f"Unknown topic config name: {name}")
@@ -713,16 +727,16 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
         """From a topic's effective configuration (absent keys have Kafka's default); raises ``ConfigError``."""
         fields: dict[str, object] = {}
         if not VALIDATION_CONFIGS.keys().isdisjoint(configs):
-            fields["subject_strategies"], fields["checked_payloads"] = _validation(configs)
+            fields["subject_strategies"], fields["checked_payloads"] = _parse_schema_validation(configs)
         for name, text in configs.items():
-            fields |= (BROKER_ONLY.get(name) or _known_row(name)).field_values(text)
-        if is_on(configs.get(TIERED)):
+            fields |= (BROKER_ONLY.get(name) or _get_config_definition(name)).field_values(text)
+        if is_true(configs.get(TIERED)):
             # The Controller refuses both together, but it does not see the defaults in another node's file.
             fields["compact"] = False
         return msgspec.convert(fields, cls)
 
 
-def _validation(configs: Mapping[str, str]) -> tuple[list[tuple[str, str]], list[str]]:
+def _parse_schema_validation(configs: Mapping[str, str]) -> tuple[list[tuple[str, str]], list[str]]:
     """Any of the keys turns the check on. Of two strategies that are not the default, Confluent's counts."""
     values = {name: row.parse(configs.get(name, row.default)) for name, row in VALIDATION_CONFIGS.items()}
     strategies, payloads = [], []

@@ -22,13 +22,13 @@ from .disk.files import Data, Files
 from .disk.redo import Journals
 from .disk.segment import Segment
 from .disk.segments import Segments
-from .disk.store import Store, SyncNeededError, is_full
+from .disk.store import Store, SyncNeededError, is_disk_full
 from .disk.sync import SyncHandle
 from .formats import checkpoints, names, producer_snapshot
 from .formats.epochs import EpochCache
 from .formats.tier_state import TierState
 from .restart.durability import Durability
-from .restart.opening import Opened, make_directory, recover, take_lock
+from .restart.opening import Opened, lock_directory, make_directory, recover
 from .restart.replay import ProducerStateManager
 from .restart.snapshots import Snapshots
 from .transactions.aborts import Aborts
@@ -49,7 +49,7 @@ class Log:
     """Made by ``Log.open``. Offsets are absolute, sizes and positions bytes, times milliseconds since 1970.
 
     ``start_offset`` ≤ ``last_stable_offset`` ≤ ``high_watermark`` ≤ ``end_offset``. A power cut loses no record below
-    ``synced_end``. ``failed`` is set, for good, once a sync has failed. ``warnings`` lists the faults that the log
+    ``synced_end``. ``fatal_error`` is set, for good, once a sync has failed. ``warnings`` lists the faults that the log
     could tolerate.
 
     In a tiered log the records from ``start_offset`` up to ``local_start`` are only in the store. The last stable
@@ -75,7 +75,7 @@ class Log:
             certain=found.certain,
             end=segments.end,
             saved_end=found.saved_end,
-            prepare_point=self.producer_state.prepare_point,
+            prepare_point=self.producer_state.prepare_recovery_point,
         )
         self.durability: Durability = durability
         self.lock: WriterLock = WriterLock(lock_fd, segments, durability)
@@ -123,15 +123,15 @@ class Log:
         """Take the directory's lock, recover, and be ready to append.
 
         ``topic_id`` (32 hex digits) is written into a new directory and compared with that of an old one.
-        ``accept_cut``: the operator allows a log whose sync failed to go on; see ``note_sync_failed``.
+        ``accept_cut``: the operator allows a log whose sync failed to go on; see ``on_sync_failed``.
         ``replicated``: a log that has lost its first or last records is refused, for peers can restore them.
-        ``tier_id``: see ``set_tier``; None leaves the log as it is.
+        ``tier_id``: see ``set_tier_id``; None leaves the log as it is.
         ``journals`` makes it quicker to open many logs. Raises ``StorageError`` that names the file: locked, damaged,
         foreign, of another topic, or failed before.
         """
         store, journals = Store(files or Files(), str(directory)), journals or Journals()
         make_directory(store, create)
-        lock_fd = take_lock(store)
+        lock_fd = lock_directory(store)
         try:
             opened = recover(
                 store,
@@ -148,25 +148,25 @@ class Log:
             store.files.close(lock_fd)
             raise
         try:
-            log._settle(opened)
+            log._reconcile_checkpoints(opened)
             store.is_blank = False
             if tier_id is not None:
-                log.set_tier(tier_id)
+                log.set_tier_id(tier_id)
         except BaseException:
             log.close(clean=False)
             raise
         return log
 
-    def _settle(self, opened: Opened) -> None:
+    def _reconcile_checkpoints(self, opened: Opened) -> None:
         """Bring the small files in line with what was found, before anything is appended."""
         store, failure, after_host_crash = self.store, opened.failure, opened.found.host_crash
         if store.is_blank:
-            self.durability.begin()
+            self.durability.init_recovery_point()
             return
         had_marker = store.files.exists(store.path(names.CLEAN_SHUTDOWN))
         if store.read(names.EPOCHS, 1 << 24) != self.epochs.encode():
             self.state.write_epochs()
-        with self._cutting():
+        with self._truncation_guard():
             self._truncation.finish_reset(opened.found.log_start, self._now_ms)
         # A repair, recovery or an interrupted truncation may have shortened the log.
         cleaner_checkpoint.reset_if_above(store, self.end_offset)
@@ -174,9 +174,9 @@ class Log:
             # A marker that a power cut has torn does not say which records were acknowledged, so all of them stay.
             if failure.boot_id and failure.synced_end < self.end_offset:
                 self.truncate(max(failure.synced_end, self.local_start))
-                if self.end_offset <= (gaps.recorded(store) or 0):
+                if self.end_offset <= (gaps.read_saved_end(store) or 0):
                     self.roll()  # the log may end in a gap now, and then only a segment's name tells its end
-            self.durability.dispel(self.segment_files)
+            self.durability.rewrite_in_doubt_range(self.segment_files)
             self.sync()
             store.unlink(names.FAILED)
             self.durability.write_recovery_point(self.end_offset)
@@ -190,18 +190,18 @@ class Log:
             # The marker must be gone durably before the log changes: a start must not find it beside a changed log.
             store.unlink(names.CLEAN_SHUTDOWN)
         if had_marker or failure is not None or after_host_crash:
-            store.sync_names()
-        self.links.give_up()
-        self.durability.cut(self.end_offset)
-        self.durability.raise_saved_end()
-        self.state.write()
+            store.sync_directory()
+        self.links.leave_and_clean_up()
+        self.durability.on_truncated(self.end_offset)
+        self.durability.advance_saved_synced_end()
+        self.state.write_state()
 
     def _rewrite_recovery_point(self) -> None:
         try:
             self.durability.write_recovery_point(self.durability.recovery_point)
-            self.store.sync_names()
+            self.store.sync_directory()
         except StorageError as error:
-            if self.failed is not None or not is_full(error):
+            if self.fatal_error is not None or not is_disk_full(error):
                 raise
             self.store.warn(str(error))  # the log must open, so that retention can make room
 
@@ -212,11 +212,11 @@ class Log:
         return self.segment_files.by_base
 
     @property
-    def active(self) -> Segment:
+    def active_segment(self) -> Segment:
         return self.segment_files.active
 
     @property
-    def unsynced(self) -> list[Segment]:
+    def unsynced_segments(self) -> list[Segment]:
         return self.segment_files.unsynced
 
     @property
@@ -248,11 +248,11 @@ class Log:
         return self.durability.synced_end
 
     @property
-    def failed(self) -> StorageError | None:
+    def fatal_error(self) -> StorageError | None:
         return self.durability.failed
 
     @property
-    def resting(self) -> bool:
+    def is_suspended(self) -> bool:
         return self.lock.resting
 
     @property
@@ -294,7 +294,7 @@ class Log:
 
         Raises ``FencedLeaderEpochError`` for an epoch below one this log has seen, ``StorageError``.
         """
-        self.lock.check_usable()
+        self.lock.ensure_usable()
         self.state.begin_epoch(epoch)
 
     def append(self, view: Data, header: BatchHeader, *, epoch: int, now_ms: int) -> AppendInfo:
@@ -316,7 +316,7 @@ class Log:
         """
         self._now_ms = now_ms
         try:
-            self.lock.check_usable()
+            self.lock.ensure_usable()
         except StorageError as error:
             return [error] * len(batches)
         if epoch != self.epoch:
@@ -332,7 +332,7 @@ class Log:
         a wrong CRC or an offset that does not follow, ``StorageError``. Unless it ``may_sync``, it raises
         ``SyncNeededError`` for the rare batches that need a sync first, such as those of a new leader epoch.
         """
-        self.lock.check_usable()
+        self.lock.ensure_usable()
         self._now_ms = now_ms
         whole = view if isinstance(view, bytes) and len(view) <= COPIED_BYTES else memoryview(view)
         start, latest = self.start_offset, self.epochs.latest
@@ -349,10 +349,10 @@ class Log:
             self.delete_before(start)
         return self.end_offset
 
-    def rolls_by_age(self, header: BatchHeader) -> bool:
+    def would_roll_by_age(self, header: BatchHeader) -> bool:
         """Whether this batch, with the timestamp that it has now, would begin a new segment because of its time."""
         try:
-            return self._appender.is_too_old_for(header, self.config)
+            return self._appender.is_segment_too_old_for(header, self.config)
         except StorageError:
             return False  # the append meets the error again
 
@@ -361,7 +361,7 @@ class Log:
 
         Raises ``StorageError``; the log is then as before.
         """
-        self.lock.check_usable()
+        self.lock.ensure_usable()
         self._appender.roll()
 
     # Durability --------------------------------------------------------------------------------------------------
@@ -371,9 +371,9 @@ class Log:
         """The offset up to which this replica confirms records: the synced end with flush=ack, else the log's end."""
         return self.synced_end if self.config.flush == "ack" else self.end_offset
 
-    def sync_due(self, now_ms: int) -> bool:
+    def is_sync_due(self, now_ms: int) -> bool:
         """Whether ``flush`` asks for a sync now. With flush=os only closed segments are synced, for a quick start."""
-        if self.failed is not None:
+        if self.fatal_error is not None:
             return False
         if self.config.flush == "ack":
             return self.synced_end < self.end_offset
@@ -384,107 +384,111 @@ class Log:
                 self._last_sync_ms = now_ms
                 return True
             return False
-        return bool(self.unsynced)
+        return bool(self.unsynced_segments)
 
     @property
-    def brings_point(self) -> bool:
+    def sync_covers_recovery_point(self) -> bool:
         """Whether the next sync also covers a new recovery point, and so has several files."""
-        return bool(self.unsynced) or self.durability.point_is_due
+        return bool(self.unsynced_segments) or self.durability.recovery_point_is_due
 
-    def sync_handle(self, *, everything: bool | None = None) -> SyncHandle | None:
+    def prepare_sync(self, *, everything: bool | None = None) -> SyncHandle | None:
         """The sync that is due, to be run here or in a worker thread; None when there is nothing to sync.
 
         Only one sync may run at a time. ``everything`` includes the active segment; this is the default unless
         flush=os and no entry in a journal waits for the segment's sync.
         """
-        self.lock.check_usable()
+        self.lock.ensure_usable()
         if self.config.flush == "ack":
-            self.durability.dispel(self.segment_files)
+            self.durability.rewrite_in_doubt_range(self.segment_files)
         active = self.config.flush != "os" or bool(self.links.spent) if everything is None else everything
-        end = self.end_offset if active else self.active.base
-        if end <= self.durability.stored_end and not self.unsynced and not (active and self.store.names_dirty):
+        end = self.end_offset if active else self.active_segment.base
+        if end <= self.durability.stored_end and not self.unsynced_segments and not (active and self.store.names_dirty):
             return None
         store = self.store
         dirty = [store.directory] if store.names_dirty else []
         if store.is_new:
             dirty.append(store.parent)
-        handle = SyncHandle(end, self.generation, len(self.unsynced), store.directory, dirty, store.files)
+        handle = SyncHandle(end, self.generation, len(self.unsynced_segments), store.directory, dirty, store.files)
         try:
-            for segment in self.unsynced:
+            for segment in self.unsynced_segments:
                 # After a host crash indexes below the recovery point are trusted unchecked, so they are synced too.
-                handle.add(segment, names.SEGMENT_FILES)
+                handle.add_segment(segment, names.SEGMENT_FILES)
             if active:
-                handle.add(self.active, names.SEGMENT_FILES[:1])
+                handle.add_segment(self.active_segment, names.SEGMENT_FILES[:1])
             if store.id_dirty:
                 handle.add_file(store.path(names.METADATA))
-            if self.brings_point:
+            if self.sync_covers_recovery_point:
                 self._add_recovery_point(handle)
         except StorageError:
             handle.discard()
             raise
         store.names_dirty = store.is_new = store.id_dirty = False
-        self.links.begin(end, self.active.size)
+        self.links.start_next_entry(end, self.active_segment.size)
         return handle
 
     def _add_recovery_point(self, handle: SyncHandle) -> None:
         try:
-            self.durability.draft_point(handle, max(handle.end, self.durability.stored_end))
+            self.durability.draft_recovery_point(handle, max(handle.end, self.durability.stored_end))
         except StorageError as error:
             self.store.warn(str(error))  # a lower point only makes the next start slower
 
-    def raise_recovery_point(self) -> None:
+    def advance_recovery_point(self) -> None:
         """Raise the recovery point over all that is synced, here and now. Raises ``StorageError``."""
-        if self.unsynced:
+        if self.unsynced_segments:
             return  # a closed segment's indexes may not be on the device yet, and their sync brings a point
         if self.durability.stored_end > self.durability.recovery_point:
             self.durability.write_recovery_point(self.durability.stored_end)
 
-    def note_synced(self, handle: SyncHandle) -> int:
+    def on_synced(self, handle: SyncHandle) -> int:
         """Take note of a sync that has succeeded; returns the synced end."""
-        self.segment_files.ownership.check()
-        if handle.generation != self.generation or self.failed is not None:
+        self.segment_files.ownership.check_current_thread()
+        if handle.generation != self.generation or self.fatal_error is not None:
             return self.synced_end
-        self.segment_files.note_synced(handle.sealed)
-        self.durability.note_synced(handle.end, self.end_offset)
-        self.links.remove_spent(self.durability.stored_end)
-        self.durability.adopt_point(handle)
+        self.segment_files.on_sealed_synced(handle.sealed)
+        self.durability.on_segments_synced(handle.end, self.end_offset)
+        self.links.remove_retired_links(self.durability.stored_end)
+        self.durability.commit_recovery_point(handle)
         return self.synced_end
 
     def sync(self) -> int:
         """Sync everything here and now; returns the synced end. Raises ``StorageError``, which is final."""
-        handle = self.sync_handle(everything=True)
+        handle = self.prepare_sync(everything=True)
         if handle is None:
             return self.synced_end
         try:
             handle.run()
         except StorageError as error:
-            self.note_sync_failed(error)
+            self.on_sync_failed(error)
             raise
-        return self.note_synced(handle)
+        return self.on_synced(handle)
 
-    def note_sync_failed(self, error: StorageError) -> None:
+    def on_sync_failed(self, error: StorageError) -> None:
         """Fence the log: after a failed sync its pages look clean but may not be on the device.
 
         The log refuses all appends and syncs from now on; reads go on. A marker file in the directory keeps the log
         from being opened again until an operator accepts the cut. The cut deletes what was appended since the start and
         never synced. The other records are checked and written again, as far as they can still be read.
         """
-        self.segment_files.ownership.check()
-        self.durability.fail_sync(error)
+        self.segment_files.ownership.check_current_thread()
+        self.durability.fence_after_failed_sync(error)
 
-    def rest(self) -> bool:
+    def close_files_if_idle(self) -> bool:
         """Close all files, and give up the lock until the next use. Returns False if the log was used since the last
         call, or if something waits for a sync."""
         if self.lock.was_used():
             return False
-        self.links.give_up()
+        self.links.leave_and_clean_up()
         # An error of the device is told to open files only, so nothing may wait for a sync.
-        waits = self.unsynced or self.links.spent or (self.config.flush != "os" and self.synced_end != self.end_offset)
-        if waits or self.resting or self.failed is not None:
+        waits = (
+            self.unsynced_segments
+            or self.links.spent
+            or (self.config.flush != "os" and self.synced_end != self.end_offset)
+        )
+        if waits or self.is_suspended or self.fatal_error is not None:
             return False
-        self.active.close()
+        self.active_segment.close()
         self.state.close()
-        self.lock.rest(self.epoch)
+        self.lock.release_until_next_use(self.epoch)
         return True
 
     # Offsets ---------------------------------------------------------------------------------------------------------
@@ -493,7 +497,7 @@ class Log:
         """Raise the high watermark to ``offset``, capped by the log's end; it never falls. Returns whether it moved."""
         moved = self.watermark.advance(offset)
         if moved:
-            self.state.write()
+            self.state.write_state()
         return moved
 
     def position_of(self, offset: int) -> tuple[int, int]:
@@ -503,9 +507,9 @@ class Log:
         """
         return self.segment_files.position_of(offset)
 
-    def epoch_end(self, epoch: int) -> tuple[int, int]:
+    def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
         """(epoch, end): the largest known epoch not above ``epoch`` and the offset after its last record; -1, -1."""
-        return self.epochs.end_of(epoch, self.end_offset)
+        return self.epochs.end_offset_for(epoch, self.end_offset)
 
     # Cutting the log -------------------------------------------------------------------------------------------------
 
@@ -514,24 +518,24 @@ class Log:
 
         Raises ``OffsetOutOfRangeError`` above the high watermark, ``StorageError``.
         """
-        self.lock.check_usable()
+        self.lock.ensure_usable()
         return self.retention.delete_before(offset)
 
-    def set_aside(self, offset: int) -> str:
+    def back_up_records_from(self, offset: int) -> str:
         """Keep the records from ``offset`` on through the next cut. Returns where. Raises ``StorageError``."""
-        return self._truncation.set_aside(offset)
+        return self._truncation.back_up_records_from(offset)
 
     def truncate(self, offset: int) -> None:
         """Cut off everything from ``offset`` on, and the epochs that began there. Raises ``StorageError``.
 
         A cut below the local start leaves an empty log at the log start.
         """
-        with self._cutting():
+        with self._truncation_guard():
             self._truncation.truncate(offset, self.config, self._now_ms)
 
     def reset(self, offset: int) -> None:
         """Empty the log and begin again at ``offset``, for a follower whose log ends before its leader's log starts."""
-        with self._cutting():
+        with self._truncation_guard():
             self._truncation.reset(offset, self._now_ms)
 
     def reset_to_remote(
@@ -547,81 +551,83 @@ class Log:
 
         ``newest_ms`` is the largest remote timestamp. Raises ``MalformedError`` (nothing changes), ``StorageError``.
         """
-        assert self.tier.is_on
+        assert self.tier.is_enabled
         if log_start > offset:
             self.reset(log_start)
             return
-        producer_snapshot.check(snapshot)
+        producer_snapshot.check_integrity(snapshot)
         known = EpochCache.decode(EpochCache(epochs).encode())
         known.truncate_start(log_start)
         known.truncate_end(offset)
         to = TierState(log_start=log_start, floor=offset, epochs=known.entries, snapshot=snapshot, newest_ms=newest_ms)
-        with self._cutting():
+        with self._truncation_guard():
             self._truncation.reset_tiered(to, self._now_ms)
 
-    def set_tier(self, tier_id: str) -> None:
+    def set_tier_id(self, tier_id: str) -> None:
         """Take the topic's tier id from the current metadata; "" if it is not tiered. Raises ``StorageError``.
 
         If the log had another tier id, its remote records are gone: the log start moves to the local start.
         """
-        if tier_id == self.tier_id and bool(tier_id) == self.tier.is_on:
+        if tier_id == self.tier_id and bool(tier_id) == self.tier.is_enabled:
             return
-        with self._cutting():
+        with self._truncation_guard():
             if self.tier_id or not tier_id:
                 self.retention.delete_before(self.local_start)
-                self.tier.end()
+                self.tier.disable()
             if tier_id:
-                self.tier.begin(tier_id)
+                self.tier.enable(tier_id)
 
     @contextmanager
-    def _cutting(self) -> Iterator[None]:
-        self.lock.check_usable()  # a log that cannot wake is as good as before
-        self.tier.permit(-1)
+    def _truncation_guard(self) -> Iterator[None]:
+        self.lock.ensure_usable()  # a log that cannot wake is as good as before
+        self.tier.allow_local_delete_below(-1)
         try:
             yield
         except StorageError as error:
             # The cut is half done, so the memory no longer matches the files. Only a new start can repair that.
-            self.durability.fail(error)
+            self.durability.fence_log(error)
             raise
 
     def apply_retention(self, now_ms: int) -> int:
         """Remove segments by retention time and size, and files put aside earlier; returns the bytes removed."""
-        self.lock.check_usable()
+        self.lock.ensure_usable()
         self._now_ms = now_ms
         self.producers.expire(now_ms - self.config.producer_id_expiration_ms)
         return self.retention.apply(self.config, now_ms)
 
     def configure(self, config: LogConfig) -> None:
         """Use this configuration from now on."""
-        self.segment_files.ownership.check()
+        self.segment_files.ownership.check_current_thread()
         if config.flush == "ack" and self.config.flush != "ack" and self.durability.doubt is not None:
             # Until now no record waited for a sync. Now bytes in doubt must be written and synced again, and a sync
             # that is already under way must not count for them.
-            self.durability.confirm_no_doubt()
-            self.segment_files.outdate()
+            self.durability.unconfirm_in_doubt_range()
+            self.segment_files.bump_generation()
         if config.flush != "ack":
-            self.links.give_up()
+            self.links.leave_and_clean_up()
         self.config = config
 
     @property
-    def needs_mark(self) -> bool:
-        """Whether a clean close calls ``mark_clean``."""
-        return self.failed is None and not (self.resting and self.config.flush != "os")
+    def needs_clean_shutdown_mark(self) -> bool:
+        """Whether a clean close calls ``mark_clean_shutdown``."""
+        return self.fatal_error is None and not (self.is_suspended and self.config.flush != "os")
 
-    def mark_clean(self) -> None:
+    def mark_clean_shutdown(self) -> None:
         """The syncs of a clean close. The log must not change afterwards. Raises ``StorageError``."""
-        self.lock.check_usable()
+        self.lock.ensure_usable()
         self.producer_state.write_snapshot(self.end_offset)
-        self.state.write()
+        self.state.write_state()
         self.sync()
-        self.links.remove_spent(self.end_offset)
+        self.links.remove_retired_links(self.end_offset)
         # After a clean stop a start does not rebuild the indexes.
-        self.active.sync_indexes()
-        self.durability.raise_saved_end()
+        self.active_segment.sync_indexes()
+        self.durability.advance_saved_synced_end()
         self.durability.write_recovery_point(self.end_offset)
-        marker = checkpoints.CleanShutdown(end=self.end_offset, segment=self.active.base, size=self.active.size)
+        marker = checkpoints.CleanShutdown(
+            end=self.end_offset, segment=self.active_segment.base, size=self.active_segment.size
+        )
         self.store.replace(names.CLEAN_SHUTDOWN, checkpoints.encode_json(marker), durable=True)
-        self.store.sync_names()
+        self.store.sync_directory()
 
     def close(self, *, clean: bool = True) -> None:
         """Give up the lock and all descriptors.
@@ -629,14 +635,14 @@ class Log:
         ``clean`` syncs, writes a producer snapshot and the marker that tells the next start that nothing was lost. A
         log at rest is synced, and stays as it is. If it raises ``StorageError``, everything is closed all the same.
         """
-        if self.resting and self.config.flush != "os":
+        if self.is_suspended and self.config.flush != "os":
             return
-        self.links.leave()
+        self.links.leave_journal()
         try:
-            if clean and self.needs_mark:
-                self.mark_clean()
+            if clean and self.needs_clean_shutdown_mark:
+                self.mark_clean_shutdown()
         finally:
-            for segment in [*self.unsynced, self.active]:
+            for segment in [*self.unsynced_segments, self.active_segment]:
                 segment.close()
             self.state.close()
             self.lock.release()

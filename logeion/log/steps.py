@@ -48,7 +48,7 @@ Need = Aside | Claim | Wait | Syncs | None
 Steps = Generator[Need, None, T]
 
 
-def aside(call: Callable[[], T], *, long: bool = True) -> Steps[T]:
+def run_in_thread(call: Callable[[], T], *, long: bool = True) -> Steps[T]:
     """The result of a call that cannot be split. The call must use no file: it may outlive its actor."""
     need = Aside(call)
     if long:

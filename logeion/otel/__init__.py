@@ -63,7 +63,7 @@ class LogeionInstrumentor(BaseInstrumentor):  # type: ignore[misc]  # its module
         for metric in telemetry.METRICS:
             counts = isinstance(metric, telemetry.Counter)
             create = meter.create_observable_counter if counts else meter.create_observable_gauge
-            create(metric.name, [partial(_observe, metric)], metric.unit, metric.description)
+            create(metric.name, [partial(_observe_metric, metric)], metric.unit, metric.description)
         tracer = trace.get_tracer("logeion", tracer_provider=kwargs.get("tracer_provider"))
         telemetry.tracer = Tracer(tracer, meter)
 
@@ -71,7 +71,7 @@ class LogeionInstrumentor(BaseInstrumentor):  # type: ignore[misc]  # its module
         telemetry.tracer = None
 
 
-def _observe(metric: telemetry.Counter | telemetry.Gauge, options: object) -> Iterator[metrics.Observation]:
+def _observe_metric(metric: telemetry.Counter | telemetry.Gauge, options: object) -> Iterator[metrics.Observation]:
     if telemetry.tracer is None:
         return  # OpenTelemetry cannot remove an instrument
     fixed = {**SYSTEM, "messaging.operation.name": OPERATIONS[metric.name]} if metric.name in OPERATIONS else {}

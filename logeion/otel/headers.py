@@ -21,7 +21,7 @@ _TRACEPARENT = re.compile(rb"00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-
 _DEFAULT_PROPAGATORS = [TraceContextTextMapPropagator, W3CBaggagePropagator]
 
 
-def extracted(headers: Headers) -> Context:
+def extract_context(headers: Headers) -> Context:
     """The context that the headers name; an empty one if they are malformed. Of repeated headers the last counts."""
     if not headers:
         return Context()
@@ -38,7 +38,7 @@ def extracted(headers: Headers) -> Context:
     return propagate.extract(texts, Context()) if texts else Context()
 
 
-def injected(headers: Headers, context: Context, ids: trace.SpanContext | None = None) -> Headers:
+def inject_context(headers: Headers, context: Context, ids: trace.SpanContext | None = None) -> Headers:
     """The headers with this context in place of an earlier one. ``ids`` are those of its span, if known."""
     if len(context) == 1 and _has_default_propagators():  # so there is no baggage beside the span
         ids = ids or trace.get_current_span(context).get_span_context()

@@ -19,7 +19,7 @@ from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 from logeion.client import telemetry
 from logeion.client.telemetry import ERROR, GROUP, PARTITION, TOPIC, Headers, error_type
 
-from .headers import extracted, injected
+from .headers import extract_context, inject_context
 
 log: logging.Logger = logging.getLogger("logeion.otel")
 
@@ -39,27 +39,27 @@ class Tracer:
         self._guard = _Guard()
         self._sampler: tuple[object, bool] = None, False  # the last one seen, and whether it follows parents
         self._times_all = os.environ.get("LOGEION_OTEL_DURATIONS") != "sampled"
-        self._sending = _histogram(meter, "messaging.client.operation.duration", "Time to send a record.")
-        self._processing = _histogram(meter, "messaging.process.duration", "Time to handle a record or a batch.")
+        self._sending = _create_histogram(meter, "messaging.client.operation.duration", "Time to send a record.")
+        self._processing = _create_histogram(meter, "messaging.process.duration", "Time to handle a record or a batch.")
 
     def send(self, topic: str, headers: Headers) -> tuple[telemetry.Span, Headers]:
         current = context.get_current()
         # Suppressing the instrumentation makes a new context, which is no ``_Scope``.
         if type(current) is _Scope or is_instrumentation_enabled():
             with self._guard:
-                parent, labels = _choose_parent(current, headers), _labels("send", topic, "")
-                if self._drops_children(ids := _ids(parent)):
+                parent, labels = _choose_parent(current, headers), _messaging_attributes("send", topic, "")
+                if self._sampler_drops_children(ids := _span_context(parent)):
                     timer = _Timer(self._sending, labels, self._guard) if self._times_all else _NoSpan()
-                    return timer, injected(headers, parent, ids)
+                    return timer, inject_context(headers, parent, ids)
                 begun = self._tracer.start_span(f"send {topic}", parent, trace.SpanKind.PRODUCER, labels.copy())
-                span = self._span(begun, parent, self._sending, labels)
-                return span, injected(headers, span.context, span.context.ids)
+                span = self._wrap_span(begun, parent, self._sending, labels)
+                return span, inject_context(headers, span.context, span.context.ids)
         return _NoSpan(), headers
 
     def add_context(self, headers: Headers) -> Headers:
         if is_instrumentation_enabled():
             with self._guard:
-                return injected(headers, _choose_parent(context.get_current(), headers))
+                return inject_context(headers, _choose_parent(context.get_current(), headers))
         return headers
 
     def process(
@@ -67,38 +67,46 @@ class Tracer:
     ) -> telemetry.Span:
         if is_instrumentation_enabled():
             with self._guard:
-                parent = extracted(headers)
-                if parent and self._drops_children(ids := _ids(parent)):
+                parent = extract_context(headers)
+                if parent and self._sampler_drops_children(ids := _span_context(parent)):
                     begun = trace.NonRecordingSpan(ids)
-                    return self._span(begun, parent, self._processing, _labels("process", topic, group))
+                    return self._wrap_span(
+                        begun, parent, self._processing, _messaging_attributes("process", topic, group)
+                    )
                 details: Attributes = {PARTITION: str(partition)}
                 if offset >= 0:  # a processor's timer has none
                     details[OFFSET] = offset
                 if attempt:
                     details["logeion.attempt"] = attempt
-                return self._process(group, topic, parent, [parent] if parent else [], details)
+                return self._start_process_span(group, topic, parent, [parent] if parent else [], details)
         return _NoSpan()
 
-    def process_batch(self, group: str, records: Sequence[tuple[str, Headers]]) -> telemetry.Span:
+    def start_batch_span(self, group: str, records: Sequence[tuple[str, Headers]]) -> telemetry.Span:
         if is_instrumentation_enabled():
             with self._guard:
                 topics = {topic for topic, _ in records}
-                origins = [extracted(headers) for _, headers in records[:LINKS_MAX]]
+                origins = [extract_context(headers) for _, headers in records[:LINKS_MAX]]
                 details: Attributes = {"messaging.batch.message_count": len(records)}
-                return self._process(group, topics.pop() if len(topics) == 1 else "", Context(), origins, details)
+                return self._start_process_span(
+                    group, topics.pop() if len(topics) == 1 else "", Context(), origins, details
+                )
         return _NoSpan()
 
-    def _process(self, group: str, topic: str, parent: Context, origins: list[Context], details: Attributes) -> _Span:
-        labels = _labels("process", topic, group)
-        links = [trace.Link(ids) for ids in map(_ids, filter(None, origins)) if ids.is_valid] if origins else []
+    def _start_process_span(
+        self, group: str, topic: str, parent: Context, origins: list[Context], details: Attributes
+    ) -> _Span:
+        labels = _messaging_attributes("process", topic, group)
+        links = (
+            [trace.Link(ids) for ids in map(_span_context, filter(None, origins)) if ids.is_valid] if origins else []
+        )
         name = f"process {topic}".rstrip()
         begun = self._tracer.start_span(name, parent, trace.SpanKind.CONSUMER, labels | details, links)
-        return self._span(begun, parent, self._processing, labels)
+        return self._wrap_span(begun, parent, self._processing, labels)
 
-    def _span(self, begun: trace.Span, parent: Context, durations: metrics.Histogram, labels: Attributes) -> _Span:
+    def _wrap_span(self, begun: trace.Span, parent: Context, durations: metrics.Histogram, labels: Attributes) -> _Span:
         return _Span(begun, parent, durations, labels, self._guard, self._times_all)
 
-    def _drops_children(self, ids: trace.SpanContext) -> bool:
+    def _sampler_drops_children(self, ids: trace.SpanContext) -> bool:
         """Whether the sampler is sure to drop a child of this span. Such a child keeps its parent's ids."""
         if ids.trace_flags.sampled or not ids.is_valid:
             return False
@@ -106,20 +114,20 @@ class Tracer:
         owner = trace.get_tracer_provider() if type(self._tracer) is trace.ProxyTracer else self._tracer
         sampler = getattr(owner, "sampler", None)
         if sampler is not self._sampler[0]:
-            self._sampler = sampler, _follows_parents(sampler)
+            self._sampler = sampler, _is_parent_based_sampler(sampler)
         return self._sampler[1]
 
 
 def _choose_parent(current: Context, headers: Headers) -> Context:
     """The current context, except that a forwarded record stays in its own trace."""
-    if headers and (given := extracted(headers)):
-        ids = _ids(given)
-        if ids.is_valid and ids.trace_id != _ids(current).trace_id:
+    if headers and (given := extract_context(headers)):
+        ids = _span_context(given)
+        if ids.is_valid and ids.trace_id != _span_context(current).trace_id:
             return given
     return current
 
 
-def _follows_parents(sampler: Any) -> bool:
+def _is_parent_based_sampler(sampler: Any) -> bool:
     """Whether this is a sampler of the SDK itself that drops each span whose parent is not sampled."""
     return type(sampler).__module__ == "opentelemetry.sdk.trace.sampling" and bool(
         sampler.get_description().endswith(
@@ -158,7 +166,7 @@ class _Span:
             self.context.outer = context.get_current()
             context.attach(self.context)
 
-    def stored(self, partition: int, offset: int) -> None:
+    def set_record_position(self, partition: int, offset: int) -> None:
         if self._span is None:
             return
         with self._guard:
@@ -192,7 +200,7 @@ class _NoSpan:
 
     def enter(self) -> None: ...
 
-    def stored(self, partition: int, offset: int) -> None: ...
+    def set_record_position(self, partition: int, offset: int) -> None: ...
 
     def end(self, error: BaseException | str | None = None) -> None: ...
 
@@ -230,7 +238,7 @@ class _Guard:
         return True
 
 
-def _histogram(meter: metrics.Meter, name: str, description: str) -> metrics.Histogram:
+def _create_histogram(meter: metrics.Meter, name: str, description: str) -> metrics.Histogram:
     try:
         return meter.create_histogram(name, "s", description, explicit_bucket_boundaries_advisory=BUCKETS_S)
     except TypeError:  # without our extra, ``opentelemetry-instrument`` may be older than 1.30
@@ -238,7 +246,7 @@ def _histogram(meter: metrics.Meter, name: str, description: str) -> metrics.His
 
 
 @lru_cache(maxsize=1024)
-def _labels(operation: str, topic: str, group: str) -> Attributes:
+def _messaging_attributes(operation: str, topic: str, group: str) -> Attributes:
     labels: Attributes = {**SYSTEM, "messaging.operation.name": operation, "messaging.operation.type": operation}
     if topic:
         labels[TOPIC] = topic
@@ -247,5 +255,5 @@ def _labels(operation: str, topic: str, group: str) -> Attributes:
     return labels
 
 
-def _ids(of: Context) -> trace.SpanContext:
+def _span_context(of: Context) -> trace.SpanContext:
     return of.ids if type(of) is _Scope else trace.get_current_span(of).get_span_context()

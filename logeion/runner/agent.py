@@ -18,19 +18,19 @@ from msgspec.structs import replace
 
 from logeion import host
 from logeion.actors import messages as m
-from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
+from logeion.actors.lanes.lane import Lane, LaneListener, set_process_hello, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.runtime.process.supervisor_lane import SupervisorEnd
 from logeion.actors.runtime.specs import ActorSpec
 from logeion.client.errors import said
-from logeion.client.net.retries import advise
+from logeion.client.net.retries import retry_advice
 from logeion.console.job_topics import JobTopics
-from logeion.console.jobs import REPORT_MS, RunnerStatus, words
+from logeion.console.jobs import REPORT_MS, RunnerStatus, sanitize_text
 from logeion.wire.errors import LogeionError
 
 from . import remains
 from .machine import GRACE_S, Clear, Effect, RunnerMachine, Say, Start, Stop
-from .plan import AGENT, KEEPER, UNNOTED, Note, Plan, read, write
+from .plan import AGENT, KEEPER, UNNOTED, Note, Plan, try_read_json, try_write_json
 from .process import RunnerActor
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -49,14 +49,14 @@ class Agent(RunnerActor):
     """The Agent's process."""
 
     def work(self) -> None:
-        introduce(self.spec.hello())
-        asyncio.run(self._live())
+        set_process_hello(self.spec.build_hello())
+        asyncio.run(self._run_shell())
         # All is done, so the tree is to end. Otherwise the Supervisor would start another Agent.
         os.kill(os.getppid(), signal.SIGTERM)
 
-    async def _live(self) -> None:
+    async def _run_shell(self) -> None:
         async with asyncio.TaskGroup() as tasks:
-            await AgentShell(self.plan, self.spec, tasks).live(self.signals)
+            await AgentShell(self.plan, self.spec, tasks).run(self.signals)
 
 
 class AgentShell:
@@ -78,58 +78,65 @@ class AgentShell:
         # What does not work, by what the Agent tried to do.
         self._problems: dict[str, str] = {}
 
-    async def live(self, signals: int) -> None:
+    async def run(self, signals: int) -> None:
         """Run until the machine has nothing more to do."""
         LaneListener(self._loop, socket_path(self._plan.run_dir, AGENT), _answer_pings)
-        self._machine = machine = await self._adopt()
+        self._machine = machine = await self._adopt_running_keepers()
         self._status = machine.status()
         self._loop.add_reader(signals, self._on_signal, signals)
-        for work in (self._listen(), self._obey(), self._report(), self._measure()):
-            self._spawn(work)
+        for work in (
+            self._handle_supervisor_events(),
+            self._poll_orders_forever(),
+            self._report_status_forever(),
+            self._monitor_memory(),
+        ):
+            self._spawn_task(work)
         while True:
             self._turn.clear()
             for effect in machine.step(self._loop.time()):
-                self._do(effect)
-            self._note_status()
-            if machine.over:
+                self._apply_effect(effect)
+            self._update_status()
+            if machine.is_finished:
                 break
-            await _wait(self._turn, TICK_S)
+            await _wait_for_event(self._turn, TICK_S)
         if not machine.stopping:
             with contextlib.suppress(OSError):
-                self._plan.over_file.touch()
+                self._plan.finished_marker_file.touch()
         for task in self._tasks:
             task.cancel()
         if "report" not in self._problems:
-            await self._tried("report", self._topics.report(self._status))
+            await self._try_cluster_call("report", self._topics.publish_status(self._status))
         await self._topics.aclose()
         await self._cluster.close()
 
-    async def _adopt(self) -> RunnerMachine:
-        self._supervisor.tell(m.ListActors(number=1))
+    async def _adopt_running_keepers(self) -> RunnerMachine:
+        self._supervisor.send(m.ListActors(number=1))
         while not (isinstance(listed := await self._heard.get(), m.ActorsListed) and listed.number):
             continue
         plan, limits = self._plan, self._plan.limits
-        earlier = read(plan.status_file, RunnerStatus)
+        earlier = try_read_json(plan.status_file, RunnerStatus)
         if earlier is None or earlier.run != plan.run:
             count = limits.instances
             earlier = RunnerStatus(host=plan.host, run=plan.run, given=count, wanted=count, most=limits.most)
-        keepers = {_number(entry.actor): entry for entry in listed.actors if entry.kind == KEEPER}
+        keepers = {_instance_number(entry.actor): entry for entry in listed.actors if entry.kind == KEEPER}
         for number, entry in keepers.items():
             self._keepers[number] = entry.pid
-            self._open_pipe(number)
+            self._open_progress_pipe(number)
         living = {number: entry.incarnation for number, entry in keepers.items()}
         # The instances that have ended while there was no Agent.
         notes = {
-            instance.number: read(plan.note(instance.number), Note) for instance in earlier.instances if instance.pid
+            instance.number: try_read_json(plan.keeper_note_path(instance.number), Note)
+            for instance in earlier.instances
+            if instance.pid
         }
         ended = {number: note for number, note in notes.items() if note is not None and number not in living}
         living |= {number: note.incarnation for number, note in ended.items()}
         machine = RunnerMachine(limits, earlier, living, self._loop.time(), max(time.time_ns(), listed.highest))
         for number, note in ended.items():
-            machine.exited(number, note.incarnation, note.status, self._loop.time())
+            machine.on_instance_exited(number, note.incarnation, note.status, self._loop.time())
         return machine
 
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+    def _spawn_task(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._group.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -141,122 +148,130 @@ class AgentShell:
 
     # The instances
 
-    def _do(self, effect: Effect) -> None:
+    def _apply_effect(self, effect: Effect) -> None:
         match effect:
             case Start(number, incarnation):
-                self._open_pipe(number)
-                remains.forget_groups(self._plan.state_dir(number))
+                self._open_progress_pipe(number)
+                remains.clear_recorded_groups(self._plan.state_dir(number))
                 spec = replace(self._spec, actor=f"{KEEPER}/{number}", kind=KEEPER).encode()
                 start = m.StartActor(actor=f"{KEEPER}/{number}", kind=KEEPER, incarnation=incarnation, spec=spec)
-                self._supervisor.tell(start)
+                self._supervisor.send(start)
             case Stop(number, incarnation, force):
-                self._supervisor.tell(m.StopActor(actor=f"{KEEPER}/{number}", incarnation=incarnation, force=force))
+                self._supervisor.send(m.StopActor(actor=f"{KEEPER}/{number}", incarnation=incarnation, force=force))
             case Clear():
-                self._spawn(self._clear(effect))
+                self._spawn_task(self._clean_up_dead_instance(effect))
             case Say(text, bad):
                 log.log(logging.WARNING if bad else logging.INFO, "%s", text)
 
-    async def _listen(self) -> None:
+    async def _handle_supervisor_events(self) -> None:
         while True:
             match message := await self._heard.get():
                 case m.ActorStarted():
-                    self._keepers[_number(message.actor)] = message.pid
+                    self._keepers[_instance_number(message.actor)] = message.pid
                 case m.ActorExited() if message.actor != AGENT:
-                    number = _number(message.actor)
+                    number = _instance_number(message.actor)
                     self._keepers.pop(number, None)
                     unnoted = {own: code for code, own in UNNOTED.items()}
-                    status = unnoted.get(message.status, self._note(number, message.incarnation).status)
-                    self._machine.exited(number, message.incarnation, status, self._loop.time())
+                    status = unnoted.get(message.status, self._read_keeper_note(number, message.incarnation).status)
+                    self._machine.on_instance_exited(number, message.incarnation, status, self._loop.time())
             self._turn.set()
 
-    def _note(self, number: int, incarnation: int) -> Note:
-        note = read(self._plan.note(number), Note)
+    def _read_keeper_note(self, number: int, incarnation: int) -> Note:
+        note = try_read_json(self._plan.keeper_note_path(number), Note)
         return note if note is not None and note.incarnation == incarnation else Note(incarnation, 0)
 
-    def _open_pipe(self, number: int) -> None:
+    def _open_progress_pipe(self, number: int) -> None:
         if number not in self._pipes:
             self._pipes.add(number)
             with contextlib.suppress(FileExistsError):
-                os.mkfifo(self._plan.pipe(number), 0o600)
+                os.mkfifo(self._plan.progress_pipe_path(number), 0o600)
             # Opened for writing too: otherwise the pipe would be readable for ever after each writer's end.
-            pipe = os.open(self._plan.pipe(number), os.O_RDWR | os.O_NONBLOCK)
+            pipe = os.open(self._plan.progress_pipe_path(number), os.O_RDWR | os.O_NONBLOCK)
             self._loop.add_reader(pipe, self._on_progress, number, pipe)
 
     def _on_progress(self, number: int, pipe: int) -> None:
         with contextlib.suppress(BlockingIOError):
-            self._machine.heard(number, os.read(pipe, 65_536), self._loop.time())
+            self._machine.on_progress_data(number, os.read(pipe, 65_536), self._loop.time())
 
-    async def _measure(self) -> None:
+    async def _monitor_memory(self) -> None:
         while self._plan.limits.memory:
             await asyncio.sleep(MEMORY_S)
             for number, keeper in list(self._keepers.items()):
-                self._machine.measured(number, host.memory(host.descendants(host.children(keeper), of_threads=True)))
+                self._machine.on_memory_measured(
+                    number, host.memory_used_bytes(host.descendants(host.children(keeper), of_threads=True))
+                )
 
-    async def _clear(self, effect: Clear) -> None:
+    async def _clean_up_dead_instance(self, effect: Clear) -> None:
         instance_id, due = self._plan.instance_id(effect.number), self._loop.time() + GRACE_S
-        named = remains.named_groups(self._plan.state_dir(effect.number))
+        named = remains.read_recorded_groups(self._plan.state_dir(effect.number))
         dead: list[remains.DeadMember] = []
         done = await asyncio.gather(
-            self._tried("abort transactions", self._remains.abort_transactions(instance_id)),
-            self._tried("find members", self._remains.find_members(instance_id, named, dead)),
+            self._try_cluster_call("abort transactions", self._remains.abort_transactions(instance_id)),
+            self._try_cluster_call("find members", self._remains.find_members(instance_id, named, dead)),
         )
-        reached = all(done) or await self._is_reachable()
+        reached = all(done) or await self._is_cluster_reachable()
         if not effect.returns:
-            await self._remove(dead)
-        self._machine.cleared(effect.number, reached=reached)
+            await self._remove_dead_members(dead)
+        self._machine.on_cleanup_done(effect.number, reached=reached)
         self._turn.set()
         if effect.returns:
             await asyncio.sleep(due - self._loop.time())
-            await self._remove([member for member in dead if not member.kept])
+            await self._remove_dead_members([member for member in dead if not member.kept])
 
-    async def _is_reachable(self) -> bool:
+    async def _is_cluster_reachable(self) -> bool:
         """A cluster that refuses the runner's login counts as reachable: the program has a login of its own."""
         try:
             await self._cluster.retrying(self._cluster.start, what="the list of brokers")
         except LogeionError as error:
-            return not advise(error).retry
+            return not retry_advice(error).retry
         return True
 
-    async def _remove(self, dead: list[remains.DeadMember]) -> None:
-        await asyncio.gather(*(self._tried("remove a member", self._remains.remove(member)) for member in dead))
+    async def _remove_dead_members(self, dead: list[remains.DeadMember]) -> None:
+        await asyncio.gather(
+            *(self._try_cluster_call("remove a member", self._remains.remove_member(member)) for member in dead)
+        )
 
     # The program's topics
 
-    async def _obey(self) -> None:
-        async def take_orders() -> None:
+    async def _poll_orders_forever(self) -> None:
+        async def fetch_and_apply_orders() -> None:
             try:
-                self._machine.ordered(await self._topics.orders(self._plan.host))
+                self._machine.on_orders(await self._topics.fetch_latest_orders(self._plan.host))
             except LogeionError as error:
-                if not advise(error).retry:
-                    self._machine.ordered(None)
+                if not retry_advice(error).retry:
+                    self._machine.on_orders(None)
                 raise
 
         while True:
-            worked = await self._tried("read commands", take_orders())
+            worked = await self._try_cluster_call("read commands", fetch_and_apply_orders())
             self._turn.set()
             await asyncio.sleep(ORDERS_S if worked else RETRY_S)
 
-    def _note_status(self) -> None:
+    def _update_status(self) -> None:
         for number, instance in self._machine.instances.items():
-            if instance.incarnation and not instance.pid and (pid := self._note(number, instance.incarnation).pid):
-                self._machine.launched(number, pid, self._loop.time())
+            if (
+                instance.incarnation
+                and not instance.pid
+                and (pid := self._read_keeper_note(number, instance.incarnation).pid)
+            ):
+                self._machine.on_instance_launched(number, pid, self._loop.time())
                 log.info("instance %d has started pid=%d", number, pid)
         status = replace(self._machine.status(), problem=self._problems.get("read commands", ""))
         if status != self._status:
             self._status = status
-            write(self._plan.status_file, status)
+            try_write_json(self._plan.status_file, status)
             self._news.set()
 
-    async def _report(self) -> None:
+    async def _report_status_forever(self) -> None:
         while True:
             self._news.clear()
-            if not await self._tried("report", self._topics.report(self._status)):
+            if not await self._try_cluster_call("report", self._topics.publish_status(self._status)):
                 await asyncio.sleep(RETRY_S)
                 continue
             await asyncio.sleep(TICK_S)
-            await _wait(self._news, REPORT_MS / 1000)
+            await _wait_for_event(self._news, REPORT_MS / 1000)
 
-    async def _tried(self, what: str, call: Coroutine[Any, Any, None]) -> bool:
+    async def _try_cluster_call(self, what: str, call: Coroutine[Any, Any, None]) -> bool:
         """Whether a call to the cluster has worked. Of failures in a row, only the first is logged."""
         try:
             async with asyncio.timeout(CLEAR_S):
@@ -265,28 +280,28 @@ class AgentShell:
             problem = f"cannot {what}: {said(error) or 'the cluster takes too long'}"
             if what not in self._problems:
                 log.warning("%s", problem)
-            self._problems[what] = words(problem)
+            self._problems[what] = sanitize_text(problem)
             return False
         if self._problems.pop(what, None):
             log.info("can %s again", what)
         return True
 
 
-async def _wait(event: asyncio.Event, seconds: float) -> None:
+async def _wait_for_event(event: asyncio.Event, seconds: float) -> None:
     # In Python 3.11, ``wait_for`` swallows a cancellation that comes together with the event.
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             await event.wait()
 
 
-def _number(actor: str) -> int:
+def _instance_number(actor: str) -> int:
     return int(actor.partition("/")[2])
 
 
 def _answer_pings(lane: Lane) -> None:
     """The command asks for signs of life."""
 
-    def answer(lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+    def reply_with_pong(lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         lane.reply(request, m.Pong())
 
-    lane.on_message = answer
+    lane.on_message = reply_with_pong

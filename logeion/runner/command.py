@@ -19,17 +19,17 @@ from logeion.actors.restarts import Restarts
 from logeion.actors.runtime import signals
 from logeion.actors.runtime.output import log_format, stdio
 from logeion.actors.runtime.process import thespian_traps
-from logeion.actors.runtime.process.processes import reap
+from logeion.actors.runtime.process.processes import reap_children
 from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.settings.sections import LogSection
-from logeion.actors.tree.claim import StartError, claim, clear_run
-from logeion.actors.tree.command import outlives_terminal
+from logeion.actors.tree.claim import StartError, clear_run_dir, lock_data_directory
+from logeion.actors.tree.command import is_ignored_sighup
 from logeion.actors.tree.hangs import Hangs
 from logeion.actors.tree.ports import Ports
 from logeion.actors.tree.root import Root
 from logeion.console.jobs import RunnerStatus
 
-from .plan import AGENT, Plan, read
+from .plan import AGENT, Plan, try_read_json
 from .supervisor import RunnerSupervisor
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -45,22 +45,22 @@ class Runner:
         self._plan = plan
         self._root = Root(Ports())
         self._stop_signals = 0
-        self._wake, self._waker = host.wake_pipe()
+        self._wake, self._waker = host.open_wakeup_pipe()
 
     def run(self) -> None:
         """Return after a signal, or when all instances have finished. Raises ``StartError`` for any other end."""
         plan = Plan.current = self._plan
-        stdio.install()
+        stdio.install_outlets()
         Plan.output = os.dup(1)
-        held = claim(plan.folder, fresh=False)
+        held = lock_data_directory(plan.folder, fresh=False)
         for descriptor in (held.tree, plan.output):
             thespian_traps.keep_open(descriptor)
         log_format.set_up_logging(LogSection(), f"{plan.name}/command")
         logging.getLogger("Thespian").setLevel(logging.WARNING)
-        host.lead_tree()
-        thespian_traps.install(plan.name)
+        host.become_tree_root()
+        thespian_traps.install_workarounds(plan.name)
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            if not outlives_terminal(number):
+            if not is_ignored_sighup(number):
                 signal.signal(number, self._on_signal)
         signal.set_wakeup_fd(self._waker)
         log.info("runner starts host=%s instances=%d folder=%s", plan.host, plan.limits.instances, plan.folder)
@@ -68,28 +68,28 @@ class Runner:
         trees = Restarts(TREE)
         while True:
             try:
-                cause = self._start() or self._watch()
+                cause = self._start_supervisor() or self._wait_for_tree_exit()
             finally:
-                self._root.kill()
+                self._root.kill_tree()
             if self._stop_signals or self._is_done():
                 return
-            if (pause := trees.exited(time.monotonic())) is None:
+            if (pause := trees.on_actor_exit(time.monotonic())) is None:
                 raise StartError(
-                    f"{trees.why_given_up('the tree of processes')}; last: {cause}", "see the log lines above"
+                    f"{trees.format_give_up_reason('the tree of processes')}; last: {cause}", "see the log lines above"
                 )
             log.error("tree ended, starting another cause=%s", cause)
-            clear_run(plan.run_dir)
+            clear_run_dir(plan.run_dir)
             select.select([self._wake], [], [], pause)
 
     def _on_signal(self, *_: object) -> None:
         self._stop_signals += 1
 
-    def _start(self) -> str:
+    def _start_supervisor(self) -> str:
         folder = str(self._plan.folder)
         spec = ActorSpec(actor="supervisor", kind="supervisor", node=0, incarnation=0, data_dir=folder, config=b"")
         return self._root.start(RunnerSupervisor, spec)
 
-    def _watch(self) -> str:
+    def _wait_for_tree_exit(self) -> str:
         """Wait for the tree's end, and return its cause. One signal asks the tree to end, a second ends the wait."""
         root, poll, asked = self._root, select.poll(), False
         for descriptor in (*root.watch, self._wake):
@@ -101,20 +101,20 @@ class Runner:
                 if self._stop_signals and not asked:
                     asked = True
                     log.info("runner stops; a second signal kills the instances")
-                    signals.send([root.supervisor], signal.SIGTERM)
-                readable = {descriptor for descriptor, _ in poll.poll(hangs.wait_ms(time.monotonic()))}
+                    signals.send_signal([root.supervisor], signal.SIGTERM)
+                readable = {descriptor for descriptor, _ in poll.poll(hangs.ms_until_next_check(time.monotonic()))}
                 with contextlib.suppress(BlockingIOError):
                     os.read(self._wake, 4096)
-                reap()
-                if cause := root.ended() or hangs.turn(readable, time.monotonic()):
+                reap_children()
+                if cause := root.exit_reason() or hangs.check_processes(readable, time.monotonic()):
                     return cause
         return ""
 
     def _is_done(self) -> bool:
         """Whether all instances have finished. Raises ``StartError`` if the others have failed."""
-        status = read(self._plan.status_file, RunnerStatus)
+        status = try_read_json(self._plan.status_file, RunnerStatus)
         if status is None or (status.run, status.state) != (self._plan.run, "stopped"):
-            if self._plan.over_file.exists():
+            if self._plan.finished_marker_file.exists():
                 message = f"all instances have ended, but {self._plan.status_file} cannot be written"
                 raise StartError(message, "free some space on that disk")
             return False

@@ -15,10 +15,10 @@ import subprocess
 
 from logeion import host
 from logeion.actors.runtime import signals
-from logeion.actors.runtime.process.processes import end_descendants, reap
+from logeion.actors.runtime.process.processes import kill_descendants, reap_children
 from logeion.client import instance
 
-from .plan import UNNOTED, Note, write
+from .plan import UNNOTED, Note, try_write_json
 from .process import RunnerActor
 
 # The guard reads a pipe that only the Keeper holds open.
@@ -36,13 +36,13 @@ class Keeper(RunnerActor):
         plan = self.plan
         self._number = number = int(self.spec.actor.partition("/")[2])
         host.end_with_parent(signal.SIGHUP)
-        host.lead_tree()
+        host.become_tree_root()
         self._guard = subprocess.Popen(GUARD, stdin=subprocess.PIPE, process_group=0)
         own = {
             instance.JOB: plan.name,
             instance.INSTANCE: plan.instance_id(number),
             instance.STATE_DIR: str(plan.state_dir(number)),
-            instance.PROGRESS: str(plan.pipe(number)),
+            instance.PROGRESS: str(plan.progress_pipe_path(number)),
             instance.BOOTSTRAP: plan.bootstrap,
         }
         try:
@@ -52,43 +52,45 @@ class Keeper(RunnerActor):
                 plan.command, cwd=plan.directory, stdout=plan.output, env=environment, process_group=self._guard.pid
             )
         except OSError:
-            write(plan.note(number), Note(self.spec.incarnation, 0, EXIT_NOT_RUN))
+            try_write_json(plan.keeper_note_path(number), Note(self.spec.incarnation, 0, EXIT_NOT_RUN))
             raise
-        write(plan.note(number), Note(self.spec.incarnation, self._program.pid))
+        try_write_json(plan.keeper_note_path(number), Note(self.spec.incarnation, self._program.pid))
 
     def work(self) -> None:
         status, stopping, group_asked = None, False, False
         # A wrapper script ends at once by SIGTERM. The processes that it has started get their time all the same.
-        while status is None or (stopping and self._others()):
+        while status is None or (stopping and self._group_has_processes()):
             select.select([self.signals], [], [], LOOK_S if stopping else None)
             received = b""
             with contextlib.suppress(BlockingIOError):
                 received = os.read(self.signals, 4096)
-            status = dict(reap()).get(self._program.pid, status)
+            status = dict(reap_children()).get(self._program.pid, status)
             if signal.SIGHUP in received:
                 break
             if signal.SIGTERM in received and not stopping:
                 stopping = True
                 if status is None:
-                    self._ask_program()
+                    self._terminate_program()
             if stopping and not group_asked and (self.plan.stops_group or status is not None):
                 group_asked = True
                 with contextlib.suppress(ProcessLookupError, PermissionError):
                     os.killpg(self._guard.pid, signal.SIGTERM)
-        end_descendants()
+        kill_descendants()
         # An exit code after a SIGTERM does not say that the program's work is done.
         exit_status = -signal.SIGTERM if stopping else status
-        noted = write(self.plan.note(self._number), Note(self.spec.incarnation, self._program.pid, exit_status))
+        noted = try_write_json(
+            self.plan.keeper_note_path(self._number), Note(self.spec.incarnation, self._program.pid, exit_status)
+        )
         if not noted and exit_status in UNNOTED:
             os._exit(UNNOTED[exit_status])
 
-    def _ask_program(self) -> None:
+    def _terminate_program(self) -> None:
         """Sends the program SIGTERM, unless it gets that with its group."""
         with contextlib.suppress(ProcessLookupError):
             if not self.plan.stops_group or os.getpgid(self._program.pid) != self._guard.pid:
-                signals.send([self._program.pid], signal.SIGTERM)
+                signals.send_signal([self._program.pid], signal.SIGTERM)
 
-    def _others(self) -> bool:
+    def _group_has_processes(self) -> bool:
         """Whether the instance's process group has more than the guard."""
         for pid in set(host.descendants(host.children(os.getpid()))) - {self._guard.pid}:
             with contextlib.suppress(ProcessLookupError):

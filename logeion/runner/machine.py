@@ -14,7 +14,17 @@ import msgspec
 
 from logeion.actors.restarts import Restarts, Rule
 from logeion.client.instance import EXIT_FAILED
-from logeion.console.jobs import REPORT_MS, InstanceStatus, Order, Pause, Restart, RunnerStatus, Scale, State, words
+from logeion.console.jobs import (
+    REPORT_MS,
+    InstanceStatus,
+    Order,
+    Pause,
+    Restart,
+    RunnerStatus,
+    Scale,
+    State,
+    sanitize_text,
+)
 
 from .progress import Meter, Watch
 
@@ -57,7 +67,7 @@ class Stop:
 
 @dataclass(frozen=True)
 class Clear:
-    """End what this instance has left in the cluster, and answer by ``cleared``. It ``returns`` within the grace."""
+    """End what this instance has left in the cluster, and answer by ``on_cleanup_done``. It ``returns`` within the grace."""
 
     number: int
     returns: bool
@@ -127,7 +137,7 @@ class RunnerMachine:
         self._effects: list[Effect] = []
         self._sampled = now
         for known in earlier.instances:
-            instance = self._instance(known.number)
+            instance = self._get_or_add_instance(known.number)
             instance.restarts, instance.last_error = known.restarts, known.last_error
             instance.meter = Meter(known.figures)
             if known.state in ("failed", "finished"):
@@ -136,21 +146,21 @@ class RunnerMachine:
                 instance.restarts = known.restarts + 1
                 instance.last_error = "the process ended with the runner's actors"
         for number, its_incarnation in living.items():
-            instance = self._instance(number)
+            instance = self._get_or_add_instance(number)
             instance.state, instance.incarnation, instance.since = "starting", its_incarnation, now
 
-    def _instance(self, number: int) -> Instance:
+    def _get_or_add_instance(self, number: int) -> Instance:
         if number not in self.instances:
-            self.instances[number] = Instance(number, self._no_exits(), Watch(self._limits.hung_s))
+            self.instances[number] = Instance(number, self._new_restart_tracker(), Watch(self._limits.hung_s))
         return self.instances[number]
 
-    def _no_exits(self) -> Restarts:
+    def _new_restart_tracker(self) -> Restarts:
         most = self._limits.max_restarts
         return Restarts(Rule(by="the Agent", exits_max=most, period_s=LOOP_S, free=most * 3 // 10))
 
     # What happens
 
-    def ordered(self, orders: Iterable[Order] | None) -> None:
+    def on_orders(self, orders: Iterable[Order] | None) -> None:
         """These are the newest orders of each kind. None: the runner may not read them, and goes on as it is."""
         self._informed = True
         if orders is None:
@@ -173,7 +183,7 @@ class RunnerMachine:
             self._effects.append(Say(f"an operator has scaled the program instances={wanted}"))
         self._paused, self._wanted = paused, wanted
 
-    def exited(self, number: int, incarnation: int, status: int | None, now: float) -> None:
+    def on_instance_exited(self, number: int, incarnation: int, status: int | None, now: float) -> None:
         """An instance has ended, with an exit code or minus a signal. None: its Keeper could not tell."""
         instance = self.instances.get(number)
         if instance is None or instance.incarnation != incarnation:
@@ -182,47 +192,50 @@ class RunnerMachine:
         instance.spoke_before = instance.spoke_before or instance.watch.spoke
         instance.state, instance.incarnation, instance.pid, instance.killed = "waiting", 0, 0, ""
         instance.clean = False
-        instance.meter.ended()
+        instance.meter.on_instance_exited()
         if asked:
             return
         if status == 0:
             instance.state = "finished"
             self._effects.append(Say(f"instance {number} has finished"))
             return
-        cause = killed or _cause(status)
-        pause = None if status == EXIT_FAILED else instance.exits.exited(now)
+        cause = killed or _format_exit_cause(status)
+        pause = None if status == EXIT_FAILED else instance.exits.on_actor_exit(now)
         if pause is None:
             instance.state = "failed"
-            why = "another start cannot help" if status == EXIT_FAILED else instance.exits.why_given_up("it")
+            why = "another start cannot help" if status == EXIT_FAILED else instance.exits.format_give_up_reason("it")
             cause = f"{cause}, and is given up: {why}"
         else:
             instance.restarts, instance.due = instance.restarts + 1, now + pause
-        instance.last_error = words(f"the process {cause}")
+        instance.last_error = sanitize_text(f"the process {cause}")
         self._effects.append(
             Say(f"instance {number} {cause}" + (f"; next start in {pause:g} s" if pause else ""), True)
         )
         if self._rollout is not None and number in self._rollout.begun:
-            self._rollout, self._restart_error = None, words(f"the restart was given up: instance {number} {cause}")
+            self._rollout, self._restart_error = (
+                None,
+                sanitize_text(f"the restart was given up: instance {number} {cause}"),
+            )
 
-    def cleared(self, number: int, *, reached: bool) -> None:
+    def on_cleanup_done(self, number: int, *, reached: bool) -> None:
         """``Clear`` is done. An instance waits until the cluster can be reached, so an outage makes no crash loop."""
         instance = self.instances[number]
         instance.clearing = False
-        instance.clean = reached or not self._needed(instance)
+        instance.clean = reached or not self._should_run(instance)
 
-    def launched(self, number: int, pid: int, now: float) -> None:
+    def on_instance_launched(self, number: int, pid: int, now: float) -> None:
         """An instance's program has this process now. The time until it counts as running begins here."""
         instance = self.instances[number]
         instance.pid = pid
         if instance.state == "starting":
             instance.since = now
 
-    def heard(self, number: int, data: bytes, now: float) -> None:
+    def on_progress_data(self, number: int, data: bytes, now: float) -> None:
         """These bytes have come on an instance's progress pipe."""
         if (instance := self.instances.get(number)) is not None and instance.incarnation:
-            instance.meter.heard(instance.watch.heard(data, now), now)
+            instance.meter.on_progress_lines(instance.watch.on_progress_data(data, now), now)
 
-    def measured(self, number: int, memory: int) -> None:
+    def on_memory_measured(self, number: int, memory: int) -> None:
         """An instance's processes hold ``memory`` bytes."""
         if 0 < self._limits.memory < memory:
             self._kill(self.instances[number], f"took {memory // 10**6} MB, more than --max-memory")
@@ -236,40 +249,40 @@ class RunnerMachine:
     def step(self, now: float) -> list[Effect]:
         """What is to be done now."""
         for number in range(self._wanted):
-            self._instance(number)
-        self._roll(now)
+            self._get_or_add_instance(number)
+        self._advance_rolling_restart(now)
         # Each change of the status is a report, so all figures change together, just before a report is due.
         if now - self._sampled >= SAMPLE_S:
             self._sampled = now
             for instance in self.instances.values():
-                instance.meter.sample(now)
+                instance.meter.refresh_totals(now)
         for instance in list(self.instances.values()):
             if instance.incarnation:
-                self._look_at(instance, now)
+                self._check_live_instance(instance, now)
             elif self._informed:
-                self._effects += self._bring_up(instance, now)
+                self._effects += self._clean_up_or_start(instance, now)
         effects, self._effects = self._effects, []
         return effects
 
-    def _needed(self, instance: Instance) -> bool:
+    def _should_run(self, instance: Instance) -> bool:
         over = instance.state in ("failed", "finished")
         return instance.number < self._wanted and not (over or self._paused or self.stopping)
 
-    def _look_at(self, instance: Instance, now: float) -> None:
+    def _check_live_instance(self, instance: Instance, now: float) -> None:
         age = now - instance.since
         silent = not instance.pid or (instance.spoke_before and not instance.watch.spoke)
         if instance.state == "stopping":
             if age >= self._limits.stop_s:
                 self._kill(instance, f"has not ended within {self._limits.stop_s:g} s")
-        elif not self._needed(instance):
-            self._ask_to_end(instance, now)
-        elif hung := instance.watch.hung(now):
+        elif not self._should_run(instance):
+            self._request_stop(instance, now)
+        elif hung := instance.watch.hang_reason(now):
             self._kill(instance, hung)
         elif age >= (SILENT_SETTLE_S if silent else SETTLE_S):
             instance.state = "running"
 
-    def _bring_up(self, instance: Instance, now: float) -> Iterator[Effect]:
-        needed = self._needed(instance)
+    def _clean_up_or_start(self, instance: Instance, now: float) -> Iterator[Effect]:
+        needed = self._should_run(instance)
         if instance.state in ("waiting", "paused"):
             instance.state = "paused" if self._paused else "waiting"
         if instance.clearing:
@@ -286,7 +299,7 @@ class RunnerMachine:
             instance.watch = Watch(self._limits.hung_s)
             yield Start(instance.number, instance.incarnation)
 
-    def _ask_to_end(self, instance: Instance, now: float) -> None:
+    def _request_stop(self, instance: Instance, now: float) -> None:
         if instance.state != "stopping":
             instance.state, instance.since = "stopping", now
             self._effects.append(Stop(instance.number, instance.incarnation))
@@ -297,25 +310,25 @@ class RunnerMachine:
             self._effects.append(Say(f"instance {instance.number} {cause}, and is killed", True))
             self._effects.append(Stop(instance.number, instance.incarnation, force=True))
 
-    def _roll(self, now: float) -> None:
+    def _advance_rolling_restart(self, now: float) -> None:
         while (rollout := self._rollout) is not None:
             last = self.instances.get(rollout.begun[-1]) if rollout.begun else None
-            if last is not None and last.state != "running" and self._needed(last):
+            if last is not None and last.state != "running" and self._should_run(last):
                 return
             if not rollout.left:
                 self._rollout = None
             elif (instance := self.instances.get(rollout.left.pop(0))) is not None:
                 rollout.begun.append(instance.number)
-                instance.exits, instance.due = self._no_exits(), -math.inf
+                instance.exits, instance.due = self._new_restart_tracker(), -math.inf
                 if instance.incarnation:
-                    self._ask_to_end(instance, now)
+                    self._request_stop(instance, now)
                 else:
                     instance.state = "waiting"
 
     # How things are
 
     @property
-    def over(self) -> bool:
+    def is_finished(self) -> bool:
         """Whether the runner has nothing more to do: it was told to stop, or all instances have finished or failed."""
         instances = self.instances.values()
         if not self._informed:
@@ -328,7 +341,7 @@ class RunnerMachine:
 
     def status(self) -> RunnerStatus:
         """The runner's report. That of a stopped runner has only the instances that have finished or failed."""
-        over = self.over
+        over = self.is_finished
         return msgspec.structs.replace(
             self._earlier,
             state="stopped" if over else "paused" if self._paused else "running",
@@ -351,7 +364,7 @@ class RunnerMachine:
         )
 
 
-def _cause(status: int | None) -> str:
+def _format_exit_cause(status: int | None) -> str:
     if status is None:
         return "has lost its keeper"
     if status > 0:

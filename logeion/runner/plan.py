@@ -54,11 +54,11 @@ class Plan:
         """The instance's own folder."""
         return self.folder / str(number)
 
-    def pipe(self, number: int) -> Path:
+    def progress_pipe_path(self, number: int) -> Path:
         """The instance's progress pipe."""
         return self.run_dir / f"progress-{number}"
 
-    def note(self, number: int) -> Path:
+    def keeper_note_path(self, number: int) -> Path:
         """The file with the instance's ``Note``."""
         return self.run_dir / f"note-{number}"
 
@@ -73,11 +73,11 @@ class Plan:
         return self.folder / "status.json"
 
     @property
-    def over_file(self) -> Path:
+    def finished_marker_file(self) -> Path:
         """Exists once all instances have finished or failed. It is empty, so that a full disk has room for it."""
         return self.run_dir / "over"
 
-    def title(self, what: str) -> str:
+    def process_title(self, what: str) -> str:
         """The title of one of the runner's processes."""
         return f"logeion[{self.name}] {what}"
 
@@ -90,7 +90,7 @@ class Note(msgspec.Struct, frozen=True):
     status: int | None = None
 
 
-def write(path: Path, value: msgspec.Struct) -> bool:
+def try_write_json(path: Path, value: msgspec.Struct) -> bool:
     """Replace the file as a whole, and return whether that has worked. A full disk must not end the instances."""
     with contextlib.suppress(OSError):
         fresh = path.with_name(f".{path.name}")
@@ -100,8 +100,8 @@ def write(path: Path, value: msgspec.Struct) -> bool:
     return False
 
 
-def read(path: Path, shape: type[Shape]) -> Shape | None:
-    """What ``write`` has written; None if that is missing or damaged."""
+def try_read_json(path: Path, shape: type[Shape]) -> Shape | None:
+    """What ``try_write_json`` has written; None if that is missing or damaged."""
     with contextlib.suppress(OSError, msgspec.DecodeError, UnicodeError):
         return msgspec.json.decode(path.read_bytes(), type=shape)
     return None

@@ -35,8 +35,8 @@ class RunnerActor(Actor, abc.ABC):
         self.plan: Plan = Plan.current
         restore_fault_signals()
         set_up_logging(LogSection(), f"{self.plan.name}/{self.spec.kind}")
-        host.set_title(self.plan.title(self.spec.actor.replace("/", " ")))
-        reading, waker = host.wake_pipe()
+        host.set_process_title(self.plan.process_title(self.spec.actor.replace("/", " ")))
+        reading, waker = host.open_wakeup_pipe()
         self.signals: int = reading
         signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
         for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
@@ -46,7 +46,7 @@ class RunnerActor(Actor, abc.ABC):
         except OSError as error:
             log.error("cannot start actor=%s error=%s", self.spec.actor, error)
             os._exit(EXIT_CRASH)
-        threading.Thread(target=self._run, name="work", daemon=True).start()
+        threading.Thread(target=self._work_then_exit, name="work", daemon=True).start()
 
     def receiveMessage(self, message: Any, sender: Any) -> None:
         """Thespian's own messages need no answer."""
@@ -58,7 +58,7 @@ class RunnerActor(Actor, abc.ABC):
     def work(self) -> None:
         """The actor's life."""
 
-    def _run(self) -> None:
+    def _work_then_exit(self) -> None:
         try:
             self.work()
         except BaseException as error:

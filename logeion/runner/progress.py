@@ -13,7 +13,7 @@ import re
 import msgspec
 from msgspec.structs import replace
 
-from logeion.console.jobs import Figures, total
+from logeion.console.jobs import Figures, sum_figures
 
 DEFAULT_S = 300.0
 LINE_MAX, LOOPS_MAX = 512, 1_000
@@ -33,21 +33,21 @@ class Meter:
         # By pid: when it spoke last, and its figures without the counts.
         self._processes: dict[bytes, tuple[float, Figures]] = {}
 
-    def heard(self, lines: list[bytes], now: float) -> None:
+    def on_progress_lines(self, lines: list[bytes], now: float) -> None:
         """Take in these lines."""
         for found in filter(None, map(_FIGURES.fullmatch, lines)):
             with contextlib.suppress(msgspec.DecodeError, UnicodeError):
                 told = msgspec.json.decode(found[2], type=Figures)
-                self._counts = total([self._counts, Figures(failed=told.failed, late=told.late)])
+                self._counts = sum_figures([self._counts, Figures(failed=told.failed, late=told.late)])
                 if found[1] in self._processes or len(self._processes) < PROCESSES_MAX:
                     self._processes[found[1]] = now, replace(told, failed=0, late=0)
 
-    def sample(self, now: float) -> None:
+    def refresh_totals(self, now: float) -> None:
         """Bring ``shown`` up to date."""
         self._processes = {pid: last for pid, last in self._processes.items() if now - last[0] < SILENT_S}
-        self.shown = total([self._counts, *(figures for _, figures in self._processes.values())])
+        self.shown = sum_figures([self._counts, *(figures for _, figures in self._processes.values())])
 
-    def ended(self) -> None:
+    def on_instance_exited(self) -> None:
         """The instance has no process now."""
         self._processes, self.shown = {}, self._counts
 
@@ -62,7 +62,7 @@ class Watch:
         # By loop: when it spoke last, and its limit.
         self._loops: dict[bytes, tuple[float, float]] = {}
 
-    def heard(self, data: bytes, now: float) -> list[bytes]:
+    def on_progress_data(self, data: bytes, now: float) -> list[bytes]:
         """Take in these bytes, which may end within a line. Returns the whole lines."""
         *lines, rest = (self._rest + data).split(b"\n")
         self._rest = rest[: LINE_MAX + 1]
@@ -76,7 +76,7 @@ class Watch:
                 self._loops[loop] = now, float(found[1] or DEFAULT_S) if self._hung_s is None else self._hung_s
         return lines
 
-    def hung(self, now: float) -> str:
+    def hang_reason(self, now: float) -> str:
         """Why the instance counts as hung; empty if it does not."""
         for loop, (at, limit_s) in self._loops.items():
             if 0 < limit_s < now - at:

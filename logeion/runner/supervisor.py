@@ -28,25 +28,25 @@ class RunnerSupervisor(Supervisor):
     temporary: Sequence[str] = (KEEPER,)
     stop_order: Sequence[tuple[str, ...]] = ((AGENT,), (KEEPER,))
 
-    def _prepare(self) -> dict[str, Rule]:
+    def _set_up_process(self) -> dict[str, Rule]:
         plan = Plan.current
         set_up_logging(LogSection(level="warning"), f"{plan.name}/supervisor")
-        host.set_title(plan.title("supervisor"))
-        host.lead_tree()
+        host.set_process_title(plan.process_title("supervisor"))
+        host.become_tree_root()
         self.stop_quiet_s: float = plan.limits.stop_s + FAREWELL_S
         return {AGENT: VITAL}
 
-    def _class_of(self, kind: str) -> type:
+    def _actor_class_for(self, kind: str) -> type:
         return Agent if kind == AGENT else Keeper
 
-    def _exited(self, child: Child) -> None:
+    def _on_child_exited(self, child: Child) -> None:
         """A Keeper that was killed leaves its instance to this process. That must end before the next one starts."""
         deadline = time.monotonic() + END_S
         ours = {known.pid for known in self._children.values()}
         while (orphans := set(host.children(os.getpid())) - ours) and time.monotonic() < deadline:
-            signals.send(host.descendants(orphans), signal.SIGKILL)
+            signals.send_signal(host.descendants(orphans), signal.SIGKILL)
             time.sleep(0.002)
             for pid in orphans:
                 with contextlib.suppress(ChildProcessError):
                     os.waitpid(pid, os.WNOHANG)
-        super()._exited(child)
+        super()._on_child_exited(child)

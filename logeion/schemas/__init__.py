@@ -11,7 +11,7 @@ Server and client share this room. A format's libraries are imported when its fi
 
 from __future__ import annotations
 
-from .compatibility import LEVELS, incompatibilities, versions_to_compare
+from .compatibility import LEVELS, find_incompatibilities, versions_to_compare
 from .errors import InvalidSchemaError, MissingExtraError, PayloadError, SchemaError, SchemaLimitError
 from .formats import FORMATS, parse
 from .schema import Incompatibility, Schema
@@ -26,7 +26,7 @@ __all__ = [
     "Schema",
     "SchemaError",
     "SchemaLimitError",
-    "incompatibilities",
+    "find_incompatibilities",
     "parse",
     "versions_to_compare",
 ]

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from .errors import SchemaError, SchemaLimitError, shortened
+from .errors import SchemaError, SchemaLimitError, shorten_text
 from .schema import Incompatibility, Roles, Schema
 
 LEVELS = ("NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE")
@@ -18,13 +18,13 @@ _Version = TypeVar("_Version")
 def versions_to_compare(level: str, versions: Sequence[_Version]) -> Sequence[_Version]:
     """Those of a subject's live versions, oldest first, that the level looks at. Only these need parsing."""
     if level not in LEVELS:
-        raise SchemaError(f"unknown compatibility level '{shortened(level)}'; use one of {', '.join(LEVELS)}")
+        raise SchemaError(f"unknown compatibility level '{shorten_text(level)}'; use one of {', '.join(LEVELS)}")
     if level == "NONE":
         return []
     return versions if level.endswith("_TRANSITIVE") else versions[-1:]
 
 
-def incompatibilities(
+def find_incompatibilities(
     level: str, new: Schema, versions: Sequence[tuple[int, Schema]], *, lenient: bool = False
 ) -> list[Incompatibility]:
     """Why ``new`` may not follow these versions, oldest first. The reasons are those of the newest version that fails.
@@ -38,18 +38,24 @@ def incompatibilities(
         found = []
         if not level.startswith("FORWARD"):
             direction = f"The new schema cannot read the data of version {version}: "
-            found += [replace(reason, direction=direction) for reason in _reasons(new, old, Roles(True), lenient)]
+            found += [
+                replace(reason, direction=direction)
+                for reason in _read_incompatibilities(new, old, Roles(True), lenient)
+            ]
         if not level.startswith("BACKWARD"):
             direction = f"Version {version} cannot read the data of the new schema: "
-            found += [replace(reason, direction=direction) for reason in _reasons(old, new, Roles(False), lenient)]
+            found += [
+                replace(reason, direction=direction)
+                for reason in _read_incompatibilities(old, new, Roles(False), lenient)
+            ]
         if found:
             return found
     return []
 
 
-def _reasons(reader: Schema, writer: Schema, roles: Roles, lenient: bool) -> list[Incompatibility]:
+def _read_incompatibilities(reader: Schema, writer: Schema, roles: Roles, lenient: bool) -> list[Incompatibility]:
     try:
-        return list(dict.fromkeys(reader.cannot_read(writer, roles, lenient)))[:REASONS_MAX]
+        return list(dict.fromkeys(reader.incompatibilities_with(writer, roles, lenient)))[:REASONS_MAX]
     except RecursionError:
         raise SchemaLimitError(
             "the types of the schemas refer to each other in too long a chain to be compared; make them flatter"

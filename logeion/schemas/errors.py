@@ -41,22 +41,22 @@ class PayloadError(SchemaError):
         self.reason: str = reason
         self.field: str = field
 
-    def within(self, step: str | int) -> PayloadError:
+    def prepend_path(self, step: str | int) -> PayloadError:
         """Puts a field's name, or an item's index, in front of the path."""
         rest = self.field if self.field[:1] in ("", "[") else f".{self.field}"
-        self.field = f"[{step}]{rest}" if isinstance(step, int) else f"{shortened(step)}{rest}"
+        self.field = f"[{step}]{rest}" if isinstance(step, int) else f"{shorten_text(step)}{rest}"
         return self
 
     def __str__(self) -> str:
-        return f"field {shortened(self.field, 300)}: {self.reason}" if self.field else self.reason
+        return f"field {shorten_text(self.field, 300)}: {self.reason}" if self.field else self.reason
 
 
-def shortened(text: str, length: int = 80) -> str:
+def shorten_text(text: str, length: int = 80) -> str:
     """The start of a user's text, safe to print on one line."""
     start = "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text[:length])
     return start if len(text) <= length else f"{start}…"
 
 
-def shown(value: object) -> str:
+def format_json_preview(value: object) -> str:
     """The start of a user's value, as JSON."""
-    return shortened(json.dumps(value, ensure_ascii=False, default=repr))
+    return shorten_text(json.dumps(value, ensure_ascii=False, default=repr))

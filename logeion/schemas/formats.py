@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from importlib import import_module
 
-from .errors import InvalidSchemaError, MissingExtraError, SchemaLimitError, shortened
+from .errors import InvalidSchemaError, MissingExtraError, SchemaLimitError, shorten_text
 from .limits import REFERENCES_MAX, check_size
-from .schema import Schema, with_theirs
+from .schema import Schema, transitive_references
 
 # The format's name in the REST API: its module, its class, its name for people and its extra.
 _FORMATS = {
@@ -25,18 +25,20 @@ def parse(format: str, text: str, references: Mapping[str, Schema] | None = None
     Raises InvalidSchemaError, SchemaLimitError or MissingExtraError.
     """
     if format not in _FORMATS:
-        raise InvalidSchemaError(f"unknown schema type '{shortened(format)}'; use one of {', '.join(FORMATS)}")
+        raise InvalidSchemaError(f"unknown schema type '{shorten_text(format)}'; use one of {', '.join(FORMATS)}")
     check_size(text)
     references = references or {}
-    if len(with_theirs(references)) > REFERENCES_MAX:
+    if len(transitive_references(references)) > REFERENCES_MAX:
         raise SchemaLimitError(f"the schema needs more than {REFERENCES_MAX} other schemas; join some of them")
     for name, reference in references.items():
         if reference.format != format:
-            raise InvalidSchemaError(f"the reference '{shortened(name)}' is of type {reference.format}, not {format}")
-    return _class_of(format)(text, references, stored)
+            raise InvalidSchemaError(
+                f"the reference '{shorten_text(name)}' is of type {reference.format}, not {format}"
+            )
+    return _load_schema_class(format)(text, references, stored)
 
 
-def _class_of(format: str) -> Callable[[str, Mapping[str, Schema], bool], Schema]:
+def _load_schema_class(format: str) -> Callable[[str, Mapping[str, Schema], bool], Schema]:
     module, name, title, extra = _FORMATS[format]
     try:
         found: Callable[[str, Mapping[str, Schema], bool], Schema] = getattr(import_module(module, __package__), name)

@@ -14,7 +14,7 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 from uuid import UUID
 
-from logeion.wire.varints import uvarint
+from logeion.wire.varints import encode_uvarint
 
 from .errors import PayloadError
 from .limits import SCHEMA_DEPTH_MAX
@@ -29,7 +29,9 @@ class Framed(NamedTuple):
     schema_id: int | str  # an id, or a GUID with its hyphens
     rest: bytes
 
-    def payload(self, format: str, paths: Collection[tuple[int, ...]] = ()) -> tuple[bytes, tuple[int, ...]]:
+    def payload_and_indexes(
+        self, format: str, paths: Collection[tuple[int, ...]] = ()
+    ) -> tuple[bytes, tuple[int, ...]]:
         """The payload and the index path, as ``Schema.decode`` and ``Schema.check`` take them.
 
         With ``paths``, those of all messages of the schema, a record without a path holds the file's first message.
@@ -40,7 +42,7 @@ class Framed(NamedTuple):
         # A payload starts with a field's tag, which is 8 or more. As a path, that needs a message four levels deep.
         if paths and (not self.rest or self.rest[0] >= 8):
             with contextlib.suppress(PayloadError):
-                payload, path = self.payload(format)
+                payload, path = self.payload_and_indexes(format)
                 if path in paths:
                     return payload, path
             return self.rest, (0,)
@@ -54,7 +56,7 @@ class Framed(NamedTuple):
         return self.rest[at:], tuple(indexes) or (0,)
 
 
-def unframe(data: bytes, header: bytes | None = None) -> Framed:
+def parse_wire_format(data: bytes, header: bytes | None = None) -> Framed:
     """Takes a key or value apart. ``header`` is the value of the record's last KEY_HEADER or VALUE_HEADER, if any."""
     framed, bare = (data, b"") if header is None else (header, data)
     if framed[:1] == b"\0" and len(framed) >= 5:
@@ -66,14 +68,14 @@ def unframe(data: bytes, header: bytes | None = None) -> Framed:
     raise PayloadError("its header names no schema: the header must hold the byte 1 and the schema's GUID in 16 bytes")
 
 
-def prefix(schema_id: int | str, indexes: Sequence[int] | None = None) -> bytes:
+def encode_schema_prefix(schema_id: int | str, indexes: Sequence[int] | None = None) -> bytes:
     """What stands before the payload for an id, or in the header for a GUID. Only Protobuf gives ``indexes``."""
     start = b"\0" + schema_id.to_bytes(4) if isinstance(schema_id, int) else b"\1" + UUID(schema_id).bytes
     if indexes is None:
         return start
     if tuple(indexes) == (0,):
         return start + b"\0"
-    return start + b"".join(uvarint(number << 1) for number in (len(indexes), *indexes))
+    return start + b"".join(encode_uvarint(number << 1) for number in (len(indexes), *indexes))
 
 
 def _read_index(data: bytes, at: int) -> tuple[int, int]:

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, NoReturn
 
-from .errors import shortened
-from .framing import prefix
+from .errors import shorten_text
+from .framing import encode_schema_prefix
 from .schema import Schema
 
 
@@ -22,30 +22,32 @@ class _Written(float):
         return self._text
 
 
-def _number(kind: type[float], text: str) -> float:
+def _parse_finite_number(kind: type[float], text: str) -> float:
     number = kind(text)
     if number in (float("inf"), float("-inf")):
-        raise ValueError(f"the number {shortened(text)} is too large")
+        raise ValueError(f"the number {shorten_text(text)} is too large")
     return number
 
 
-def _no_number(word: str) -> NoReturn:
+def _reject_non_finite(word: str) -> NoReturn:
     raise ValueError(f'{word} is not JSON: write "{word}" in quotes, or null')
 
 
-def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(pairs)
     if len(found) < len(pairs):
         names = [name for name, _ in pairs]
-        raise ValueError(f"field {shortened(next(name for name in found if names.count(name) > 1))} is given twice")
+        raise ValueError(f"field {shorten_text(next(name for name in found if names.count(name) > 1))} is given twice")
     return found
 
 
 def json_encoder(schema: Schema, schema_id: int, indexes: Sequence[int]) -> Callable[[bytes], bytes | None]:
     """A function from JSON to a key or value in Confluent's wire format. It raises ValueError; null gives None."""
-    number = partial(_number, _Written if schema.format == "AVRO" else float)
-    load = json.JSONDecoder(parse_float=number, parse_constant=_no_number, object_pairs_hook=_object).decode
-    start = prefix(schema_id, indexes if schema.format == "PROTOBUF" else None)
+    number = partial(_parse_finite_number, _Written if schema.format == "AVRO" else float)
+    load = json.JSONDecoder(
+        parse_float=number, parse_constant=_reject_non_finite, object_pairs_hook=_dict_without_duplicates
+    ).decode
+    start = encode_schema_prefix(schema_id, indexes if schema.format == "PROTOBUF" else None)
 
     def encode(text: bytes) -> bytes | None:
         try:

@@ -6,7 +6,7 @@ import json
 import math
 from typing import Any, NoReturn
 
-from .errors import InvalidSchemaError, SchemaLimitError, shortened
+from .errors import InvalidSchemaError, SchemaLimitError, shorten_text
 
 SCHEMA_BYTES_MAX = 1 << 20
 SCHEMA_DEPTH_MAX = 100  # nested objects and arrays of JSON, or nested braces of Protobuf
@@ -45,11 +45,11 @@ def check_size(text: str) -> None:
         )
 
 
-def too_deep() -> SchemaLimitError:
+def too_deep_error() -> SchemaLimitError:
     return SchemaLimitError(f"the schema is nested more than {SCHEMA_DEPTH_MAX} levels deep; make it flatter")
 
 
-def is_deeper(document: Any, depth_max: int) -> bool:
+def exceeds_depth(document: Any, depth_max: int) -> bool:
     """Whether objects and arrays are nested more than ``depth_max`` levels deep."""
     level = [document]
     for _ in range(depth_max + 1):
@@ -63,12 +63,12 @@ def is_deeper(document: Any, depth_max: int) -> bool:
 def load_json(text: str) -> Any:
     """The JSON document of a schema."""
     try:
-        document = json.loads(text, parse_constant=_no_number, parse_float=_finite)
-        if is_deeper(document, SCHEMA_DEPTH_MAX):
+        document = json.loads(text, parse_constant=_reject_non_finite, parse_float=_parse_finite_float)
+        if exceeds_depth(document, SCHEMA_DEPTH_MAX):
             raise RecursionError
         dump_json(document).encode()
     except RecursionError:
-        raise too_deep() from None
+        raise too_deep_error() from None
     except ValueError as error:
         raise InvalidSchemaError(f"the schema is not JSON: {error}") from None
     return document
@@ -78,10 +78,10 @@ def dump_json(document: Any, sort_keys: bool = False) -> str:
     return json.dumps(document, ensure_ascii=False, separators=(",", ":"), sort_keys=sort_keys)
 
 
-def _no_number(word: str) -> NoReturn:
-    raise ValueError(f"{shortened(word)} is no number that JSON can hold")
+def _reject_non_finite(word: str) -> NoReturn:
+    raise ValueError(f"{shorten_text(word)} is no number that JSON can hold")
 
 
-def _finite(word: str) -> float:
+def _parse_finite_float(word: str) -> float:
     number = float(word)
-    return number if math.isfinite(number) else _no_number(word)
+    return number if math.isfinite(number) else _reject_non_finite(word)

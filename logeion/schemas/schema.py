@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, ClassVar, NamedTuple, Self
 
-from .errors import shortened
+from .errors import shorten_text
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,11 +22,11 @@ class Incompatibility:
     direction: str = ""  # who reads and who writes, in versions
 
     def __str__(self) -> str:
-        where = f"field {shortened(self.field, 300)}" if self.field else "the schema"
+        where = f"field {shorten_text(self.field, 300)}" if self.field else "the schema"
         return f"{self.direction}{where}: {self.what} ({self.rule}). {self.remedy}."
 
 
-def within(step: str, reasons: Iterable[Incompatibility]) -> Iterator[Incompatibility]:
+def prepend_path(step: str, reasons: Iterable[Incompatibility]) -> Iterator[Incompatibility]:
     """Puts a field's name, or ``[]`` for items, in front of each path."""
     for reason in reasons:
         yield replace(reason, field=step + ("" if reason.field[:1] in ("", "[") else ".") + reason.field)
@@ -39,14 +39,16 @@ class Roles:
     new_reads: bool
 
     @property
-    def reader(self) -> str:
+    def reader_label(self) -> str:
         return "the new schema" if self.new_reads else "the old schema"
 
     @property
-    def writer(self) -> str:
+    def writer_label(self) -> str:
         return "the old schema" if self.new_reads else "the new schema"
 
-    def reason(self, rule: str, what: str, as_reader: str, as_writer: str = "", field: str = "") -> Incompatibility:
+    def make_incompatibility(
+        self, rule: str, what: str, as_reader: str, as_writer: str = "", field: str = ""
+    ) -> Incompatibility:
         """``as_reader`` and ``as_writer`` are the remedies for a new schema that reads, and for one that writes."""
         return Incompatibility(field, rule, what, as_reader if self.new_reads else as_writer or as_reader)
 
@@ -71,19 +73,19 @@ class Schema(ABC):
         self.references: dict[str, Schema] = dict(references)
 
     @abstractmethod
-    def normalized(self) -> str:
+    def normalized_text(self) -> str:
         """The text without the differences of order that mean nothing."""
 
-    def spellings(self, normalize: bool) -> Spellings:
+    def equivalent_texts(self, normalize: bool) -> Spellings:
         """The texts that mean this schema."""
-        text = self.normalized() if normalize else self.text
+        text = self.normalized_text() if normalize else self.text
         return Spellings([text], [text], [])
 
     def with_maps_last(self) -> Self:
         """The schema for clients that do not count the entries of Protobuf's maps in a path."""
         return self
 
-    def serialized(self) -> str:
+    def serialized_text(self) -> str:
         """What ``?format=serialized`` asks for: Protobuf's descriptor in base64, and the text of other formats."""
         return self.text
 
@@ -91,25 +93,25 @@ class Schema(ABC):
     def record_name(self, indexes: Sequence[int] = (0,)) -> str | None:
         """The name that the subject strategies use: a full name, or a JSON Schema's title."""
 
-    def record_names(self, indexes: Sequence[int], payload: bytes | None = None) -> Sequence[str | None]:
+    def candidate_record_names(self, indexes: Sequence[int], payload: bytes | None = None) -> Sequence[str | None]:
         """The names that a record with this path and payload may have, the likeliest first."""
         return [self.record_name(indexes)]
 
-    def doubt(self, payload: bytes, indexes: Sequence[int]) -> str:
+    def ambiguity_warning(self, payload: bytes, indexes: Sequence[int]) -> str:
         """A warning if ``decode`` may read this record as another Protobuf message than was written."""
         return ""
 
-    def record_paths(self) -> list[tuple[int, ...]]:
+    def record_index_paths(self) -> list[tuple[int, ...]]:
         """All values of ``indexes`` that lead to a record."""
         return [(0,)]
 
     @cached_property
-    def paths(self) -> frozenset[tuple[int, ...]]:
-        """``record_paths``, kept for readers: ``Framed.payload`` takes them with each record."""
-        return frozenset(self.record_paths())
+    def index_paths(self) -> frozenset[tuple[int, ...]]:
+        """``record_index_paths``, kept for readers: ``Framed.payload_and_indexes`` takes them with each record."""
+        return frozenset(self.record_index_paths())
 
     @abstractmethod
-    def cannot_read(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:
+    def incompatibilities_with(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:
         """Why this schema cannot read all that ``writer`` allows."""
 
     @abstractmethod
@@ -125,15 +127,15 @@ class Schema(ABC):
         self.decode(payload, indexes)
 
 
-def with_theirs(references: Mapping[str, Schema]) -> list[tuple[str, Schema]]:
+def transitive_references(references: Mapping[str, Schema]) -> list[tuple[str, Schema]]:
     """The references and the references of these: each once, and each after those that it needs."""
     found: dict[tuple[str, str], Schema] = {}
 
-    def visit(named: Mapping[str, Schema]) -> None:
+    def collect_references(named: Mapping[str, Schema]) -> None:
         for name, reference in named.items():
             if (name, reference.text) not in found:
-                visit(reference.references)
+                collect_references(reference.references)
                 found[name, reference.text] = reference
 
-    visit(references)
+    collect_references(references)
     return [(name, reference) for (name, _), reference in found.items()]

@@ -11,30 +11,30 @@ WIDTH = 100
 CONTEXT = 3
 
 
-def lines_of(format: str, text: str) -> list[str]:
+def format_schema_lines(format: str, text: str) -> list[str]:
     """The lines of a schema. In JSON, a part that fits into one line has one, so an Avro field is mostly a line."""
     try:
-        return (text if format == "PROTOBUF" else _laid_out(json.loads(text), "")).rstrip().split("\n")
+        return (text if format == "PROTOBUF" else _pretty_print_json(json.loads(text), "")).rstrip().split("\n")
     except (ValueError, RecursionError):
         return text.rstrip().split("\n")
 
 
-def _laid_out(value: Any, indent: str, spread: bool = True) -> str:
+def _pretty_print_json(value: Any, indent: str, spread: bool = True) -> str:
     flat = json.dumps(value, ensure_ascii=False)
     if not value or not isinstance(value, dict | list) or (not spread and len(indent + flat) <= WIDTH - 20):
         return flat
     inner = indent + "  "
     if isinstance(value, list):
-        parts = [_laid_out(item, inner, False) for item in value]
+        parts = [_pretty_print_json(item, inner, False) for item in value]
     else:
         parts = [
-            f"{json.dumps(key, ensure_ascii=False)}: {_laid_out(item, inner, key in ('fields', 'properties'))}"
+            f"{json.dumps(key, ensure_ascii=False)}: {_pretty_print_json(item, inner, key in ('fields', 'properties'))}"
             for key, item in value.items()
         ]
     return f"{flat[0]}\n{inner}" + f",\n{inner}".join(parts) + f"\n{indent}{flat[-1]}"
 
 
-def difference(old: list[str], new: list[str]) -> list[str]:
+def diff_lines(old: list[str], new: list[str]) -> list[str]:
     """The changes with some lines around them, as in a unified diff; empty if there are none.
 
     Each line begins with "-", "+" or a space. "@@" begins a place. A comma at the end of a line is no change.

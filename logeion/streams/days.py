@@ -27,7 +27,7 @@ class Days:
             lambda day: int((first + timedelta(day)).timestamp()) * 1000
         )
 
-    def of(self, time_ms: int) -> int:
+    def day_number_of(self, time_ms: int) -> int:
         """The day of this time."""
         day = time_ms // DAY_MS + 1  # no zone is a whole day ahead of UTC
         while self.start_ms(day) > time_ms:

@@ -9,7 +9,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import msgspec
 
 from logeion.client import telemetry, topics
-from logeion.client.producer.record_bytes import GivenHeaders, Headers, checked_headers, checked_timestamp, size_bound
+from logeion.client.producer.record_bytes import (
+    GivenHeaders,
+    Headers,
+    record_size_upper_bound,
+    validate_headers,
+    validate_timestamp,
+)
 from logeion.client.topics import Topic
 from logeion.wire.records import Record as RawRecord
 
@@ -53,7 +59,7 @@ class Output(msgspec.Struct, gc=False):
 
 
 class Draft:
-    """The uncommitted rows and outputs of one task. What follows a ``begin`` can be taken back."""
+    """The uncommitted rows and outputs of one task. What follows a ``begin_call`` can be taken back."""
 
     def __init__(self, rows: dict[object, Rows], schemas: Schemas, everywhere: Schemas, time: StreamTime) -> None:
         self.rows: dict[object, Rows] = rows  # by table, timer or window
@@ -72,14 +78,14 @@ class Draft:
         self._begun = (0, 0)
         self._spans: list[tuple[int, telemetry.Span]] = []  # each with the index of its output
 
-    def begin(self, time_ms: int) -> None:
+    def begin_call(self, time_ms: int) -> None:
         """Begins a call with this event time."""
         self.time_ms = time_ms
         self._undo.clear()
         self._begun = len(self.outputs), self.late
 
-    def take_back(self) -> None:
-        """Drops all that was done since ``begin``."""
+    def roll_back_call(self) -> None:
+        """Drops all that was done since ``begin_call``."""
         while self._undo:
             rows, key, before = self._undo.pop()
             if before is None:
@@ -90,7 +96,7 @@ class Draft:
         del self.outputs[outputs:]
         self.end_spans(UNCOMMITTED, outputs)
 
-    def put(self, rows: Rows, key: bytes, value: bytes | None, due_ms: int | None = None) -> None:
+    def put_row(self, rows: Rows, key: bytes, value: bytes | None, due_ms: int | None = None) -> None:
         """Writes a row; without a value it is deleted."""
         if due_ms is not None:
             if due_ms >= NEVER:
@@ -98,11 +104,11 @@ class Draft:
             if due_ms < self.soonest_ms:
                 self.soonest_ms = due_ms
         if (size := len(key) + (len(value) if value else 0)) > RECORD_BYTES_MAX:
-            raise _too_large("a key with its value", size)
+            raise _too_large_error("a key with its value", size)
         self._undo.append((rows, key, rows.put(key, (value, due_ms))))
         self.size += OVERHEAD_BYTES + size
 
-    def send(
+    def add_output(
         self,
         topic: str | Topic[Any, Any],
         value: bytes | None,
@@ -114,20 +120,20 @@ class Draft:
         """Adds an encoded output. Its timestamp is the call's event time, if a broker would take that."""
         if timestamp_ms is None:
             timestamp_ms = self.time_ms if 0 <= self.time_ms < self.wall_ms + AHEAD_MAX_MS else self.wall_ms
-        if (size := size_bound(key, value, headers)) > RECORD_BYTES_MAX:
-            raise _too_large("an output", size)
+        if (size := record_size_upper_bound(key, value, headers)) > RECORD_BYTES_MAX:
+            raise _too_large_error("an output", size)
         self.outputs.append(Output(topic, value, key, headers, partition, timestamp_ms))
         self.size += OVERHEAD_BYTES + size
 
-    def trace_last(self, tracer: telemetry.Tracer) -> None:
+    def trace_last_output(self, tracer: telemetry.Tracer) -> None:
         """Gives the last output a span that lasts until the commit, and that span's context if there is room for it."""
         output = self.outputs[-1]
         span, headers = tracer.send(
             output.topic if isinstance(output.topic, str) else output.topic.name, output.headers
         )
         self._spans.append((len(self.outputs) - 1, span))
-        if (size := size_bound(output.key, output.value, headers)) <= RECORD_BYTES_MAX:
-            self.size += size - size_bound(output.key, output.value, output.headers)
+        if (size := record_size_upper_bound(output.key, output.value, headers)) <= RECORD_BYTES_MAX:
+            self.size += size - record_size_upper_bound(output.key, output.value, output.headers)
             output.headers = headers
 
     def end_spans(self, error: str | None = None, first: int = 0) -> None:
@@ -135,16 +141,16 @@ class Draft:
         while self._spans and self._spans[-1][0] >= first:
             self._spans.pop()[1].end(error)
 
-    def saved(self) -> None:
+    def on_committed(self) -> None:
         """Notes that all is committed, and written to the store."""
         for rows in self.rows.values():
-            rows.saved()
+            rows.on_committed()
         self.schemas.changed = {}
         self.end_spans()
         self.outputs, self.late, self.late_by_idle, self.size = [], 0, False, 0
 
 
-def _too_large(what: str, size: int) -> ValueError:
+def _too_large_error(what: str, size: int) -> ValueError:
     return ValueError(f"{what} has {size} bytes, but may have at most {RECORD_BYTES_MAX}")
 
 
@@ -152,7 +158,7 @@ def _too_large(what: str, size: int) -> ValueError:
 CURRENT: ContextVar[Draft] = ContextVar("draft")
 
 
-def current(owner: object) -> tuple[Draft, Rows]:
+def current_draft_and_rows(owner: object) -> tuple[Draft, Rows]:
     """The draft of the running task, and its rows of this table, timer or window. Raises StreamsError."""
     try:
         draft = CURRENT.get()
@@ -218,13 +224,13 @@ class Task:
         if partition is not None and operator.index(partition) < 0:
             raise ValueError(f"partition={partition}: must be 0 or more")
         encoded_value, encoded_key = topic.encode(value, key)
-        self._draft.send(
+        self._draft.add_output(
             topic if topic.schemas else topic.name,
             encoded_value,
             encoded_key,
-            checked_headers(headers) if headers else (),
+            validate_headers(headers) if headers else (),
             partition,
-            None if timestamp_ms is None else checked_timestamp(timestamp_ms),
+            None if timestamp_ms is None else validate_timestamp(timestamp_ms),
         )
         if (tracer := telemetry.tracer) is not None:
-            self._draft.trace_last(tracer)
+            self._draft.trace_last_output(tracer)

@@ -10,12 +10,12 @@ from typing import Any, TypeVar
 from logeion.client.codecs import SchemaCodec, SchemaDefinition
 from logeion.client.partitioner import by_murmur2
 from logeion.client.positions import TopicPartition
-from logeion.client.producer.record_bytes import GivenHeaders, checked_headers, checked_timestamp
+from logeion.client.producer.record_bytes import GivenHeaders, validate_headers, validate_timestamp
 from logeion.client.topics import ReadPart, Record, Topic
 from logeion.wire.errors import ConfigError
 from logeion.wire.records import Record as RawRecord
 
-from .deploys.checks import check_now
+from .deploys.checks import check_state_at_once
 from .draft import EVERY_PARTITION, Output
 from .errors import ProcessingError
 from .machine import Counts, Machine
@@ -24,8 +24,8 @@ from .processor import Processor
 from .state.rows import NEVER
 from .state.store import Store
 from .state.stored_schemas import LOCAL, Schemas
-from .tables import Lookup, of_all_tasks
-from .task.changelogs import checkpoint_of, looked_up_rows, rows_of
+from .tables import Lookup, merge_task_items
+from .task.changelogs import global_table_rows, latest_rows_by_key, load_checkpoint
 from .task.inputs import Fetched
 from .task.keys import KeyCheck
 
@@ -89,25 +89,25 @@ class Driver:
             *(lookup.topic.name for lookup in self.processor.everywhere),
         ):
             raise ConfigError(f"{self.processor!r} does not read {topic!r}")
-        stamp = self.now_ms if timestamp_ms is None else checked_timestamp(timestamp_ms)
-        self._append(Output(topic, *topic.encode(value, key), checked_headers(headers), partition, stamp))
-        self._settle()
+        stamp = self.now_ms if timestamp_ms is None else validate_timestamp(timestamp_ms)
+        self._append_output(Output(topic, *topic.encode(value, key), validate_headers(headers), partition, stamp))
+        self._process_until_idle()
 
     def advance(self, milliseconds: int) -> None:
         """Moves the wall clock, while no record arrives."""
         self.now_ms += milliseconds
-        self._settle()
+        self._process_until_idle()
 
     def output(self, topic: Topic[K, V]) -> list[Record[K, V]]:
         """All records of this topic so far, in the order of their commits."""
-        return [self._decode(topic, where, raw) for where, raw in self._outputs[topic.name]]
+        return [self._decode_record(topic, where, raw) for where, raw in self._outputs[topic.name]]
 
     def table(self, table: Lookup[K, V]) -> dict[K, V]:
         """The keys and values of all tasks. Raises StreamsError for a key that two tasks have."""
         topic = table.topic
         tasks = self._schemas[-1:] if table in self.processor.everywhere else self._schemas[:-1]
         items = [[(key, table.value_in(task, value)) for key, value in task.store.items(topic.name)] for task in tasks]
-        return {topic.decode_key(key): value for key, value in of_all_tasks(table, items)}
+        return {topic.decode_key(key): value for key, value in merge_task_items(table, items)}
 
     def crash(self) -> None:
         """Loses all but the topics, and starts again. Set ``processor`` before, to try a new version on old state."""
@@ -115,65 +115,69 @@ class Driver:
         processor, tasks = self.processor, range(self._partitions)
         self._stores = [Store(":memory:", processor.changelogs) for _ in tasks]
         self._stores.append(Store(":memory:", [LOCAL, *(lookup.topic.name for lookup in processor.everywhere)]))
-        self._schemas = [Schemas(store, processor.checkpoints, self._unframe) for store in self._stores[:-1]]
-        self._schemas.append(Schemas(self._stores[-1], LOCAL, self._unframe))
+        self._schemas = [
+            Schemas(store, processor.checkpoints, self._payload_and_writer_schema) for store in self._stores[:-1]
+        ]
+        self._schemas.append(Schemas(self._stores[-1], LOCAL, self._payload_and_writer_schema))
         self._machines, self._read = [], {}
         keys = KeyCheck(processor, self._partitions) if processor.check_keys and processor.states else None
         for task in tasks:
             store = self._stores[task]
             logs = {topic: self._logs[TopicPartition(topic, task)] for topic in processor.changelogs}
-            store.write({topic: rows_of(log) for topic, log in logs.items()}, {})
+            store.write({topic: latest_rows_by_key(log) for topic, log in logs.items()}, {})
             self.counts.restored += sum(map(len, logs.values()))
-            checkpoint = checkpoint_of(processor, store)
-            check_now(processor.states, self._schemas[task])
+            checkpoint = load_checkpoint(processor, store)
+            check_state_at_once(processor.states, self._schemas[task])
             starts = {
-                name: (checkpoint.offsets.get(name, 0), partial(self._decode, source.topic))
+                name: (checkpoint.offsets.get(name, 0), partial(self._decode_record, source.topic))
                 for name, source in processor.sources.items()
             }
             self._read |= {TopicPartition(name, task): offset for name, (offset, _) in starts.items()}
             schemas = self._schemas[task], self._schemas[-1]
             self._machines.append(Machine(processor, task, self._partitions, schemas, checkpoint, starts))
             self._machines[-1].keys = keys
-        self._settle()
+        self._process_until_idle()
 
-    def _settle(self) -> None:
+    def _process_until_idle(self) -> None:
         commits = -1
         while commits != self.counts.commits:  # an output may be an input
             commits = self.counts.commits
             for lookup in self.processor.everywhere:
                 for task in range(self._partitions):
                     where = TopicPartition(lookup.topic.name, task)
-                    read = partial(self._decode, lookup.topic)
-                    rows = looked_up_rows(lookup, self._schemas[-1], read, where, self._fetch(where).records)
+                    read = partial(self._decode_record, lookup.topic)
+                    rows = global_table_rows(lookup, self._schemas[-1], read, where, self._fetch(where).records)
                     self._stores[-1].write({where.topic: rows}, {})
             for machine in self._machines:
                 if self.processor.routes:
-                    machine.saw_ends({where: len(log) for where, log in self._logs.items()}, self.now_ms)
+                    machine.on_end_offsets({where: len(log) for where, log in self._logs.items()}, self.now_ms)
                 for topic in self.processor.sources:
-                    machine.arrived(topic, self._fetch(TopicPartition(topic, machine.partition)))
+                    machine.on_fetched(topic, self._fetch(TopicPartition(topic, machine.partition)))
                 try:
-                    machine.work(self.now_ms, NEVER, lambda: False)
+                    machine.process_records_and_timers(self.now_ms, NEVER, lambda: False)
                 except ProcessingError:
                     self._commit(machine)
                     raise
                 self._commit(machine)
 
-    def _decode(self, topic: Topic[K, V], where: TopicPartition, raw: RawRecord) -> Record[K, V]:
+    def _decode_record(self, topic: Topic[K, V], where: TopicPartition, raw: RawRecord) -> Record[K, V]:
         if topic.types[2] != "avro":
             return topic.read(where, raw)
         writers = self._writers.get((*where, raw.offset), {})
 
-        def reader(part: str) -> ReadPart | None:
+        def make_part_decoder(part: str) -> ReadPart | None:
             if part not in topic.schemas or part not in writers:
                 return None
             codec, writer = topic.schemas[part], writers[part].source
             if (codec, writer) not in self._decoders:
-                self._decoders[codec, writer] = codec.decoder(writer)
+                self._decoders[codec, writer] = codec.build_decoder(writer)
             return lambda data, headers: self._decoders[codec, writer](data)
 
-        return topic.read_by(reader("key"), reader("value"), where, raw)
+        return topic.read_by(make_part_decoder("key"), make_part_decoder("value"), where, raw)
 
-    def _unframe(self, codec: SchemaCodec, record: Record[Any, Any], raw: RawRecord) -> tuple[bytes, SchemaDefinition]:
+    def _payload_and_writer_schema(
+        self, codec: SchemaCodec, record: Record[Any, Any], raw: RawRecord
+    ) -> tuple[bytes, SchemaDefinition]:
         writers = self._writers.get((record.topic, record.partition, record.offset), {})
         return raw.value or b"", writers.get("value", codec).source
 
@@ -183,16 +187,16 @@ class Driver:
         return Fetched(log[offset:], len(log), 0, True)
 
     def _commit(self, machine: Machine) -> None:
-        if machine.uncommitted:
-            for output in (*machine.outputs, *machine.changes()):
+        if machine.has_uncommitted_work:
+            for output in (*machine.outputs, *machine.build_changelog_records()):
                 if output.partition != EVERY_PARTITION:  # marks are for another processor
-                    self._append(output)
+                    self._append_output(output)
             self._stores[machine.partition].write(machine.changed_rows, {})
-            self._notices.committed(self.processor, machine, self.counts, self.now_ms / 1000)
-            machine.saved(self.counts)
+            self._notices.log_commit_warnings(self.processor, machine, self.counts, self.now_ms / 1000)
+            machine.on_committed(self.counts)
             self.counts.commits += 1
 
-    def _append(self, output: Output) -> None:
+    def _append_output(self, output: Output) -> None:
         topic: Any = output.topic
         partition = output.partition
         if partition is None:

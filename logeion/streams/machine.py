@@ -25,10 +25,10 @@ from .state.store import Row
 from .state.stored_schemas import Schemas
 from .state.stream_time import MARK_HEADER, Mark, StreamTime
 from .tables import USED_KEYS, Due, State, Timer
-from .task.changelogs import headers_of
+from .task.changelogs import due_time_headers
 from .task.checkpoint import CHECKPOINT_KEY, Checkpoint
 from .task.exchange import AHEAD_BYTES, Arrival, Exchange, Receiver
-from .task.inputs import Fetched, Input, oldest
+from .task.inputs import Fetched, Input, input_with_oldest_record
 from .task.keys import EVERY_CALLS, FIRST_CALLS, KeyCheck, Seen
 from .windows import Windows
 
@@ -65,8 +65,8 @@ class Failure(NamedTuple):
 class Machine:
     """Task ``partition`` of ``partitions``. ``store`` has its committed state, and ``checkpoint`` is from there.
 
-    Give it what has ``arrived`` and let it ``work``. To commit: send ``outputs``, ``changes`` and ``offsets`` in one
-    transaction, write ``changed_rows`` to the store, and call ``saved``. After an abort, make a new Machine.
+    Give it what has ``on_fetched`` and let it ``process_records_and_timers``. To commit: send ``outputs``, ``build_changelog_records`` and ``offsets`` in one
+    transaction, write ``changed_rows`` to the store, and call ``on_committed``. After an abort, make a new Machine.
     """
 
     def __init__(
@@ -120,57 +120,57 @@ class Machine:
         # The result of a window is as old as the window's end, so the time that others are told stays behind.
         self._delay_ms = max((state.delay_ms for state in processor.states if isinstance(state, Windows)), default=0)
 
-    def runs_to(self, ends: Mapping[TopicPartition, int]) -> None:
+    def set_stop_offsets(self, ends: Mapping[TopicPartition, int]) -> None:
         """Says that this is a run to the end. ``ends`` has the partitions of all tasks that hold any record."""
         self._to_end = True
         if self._exchange is None:
             streams = {tp.partition for tp in ends if not self._processor.sources[tp.topic].is_table}
             self._empty = frozenset(range(self._partitions)) - streams
-        self.saw_ends(ends, 0)
+        self.on_end_offsets(ends, 0)
 
-    def saw_ends(self, ends: Mapping[TopicPartition, int], wall_ms: int) -> None:
-        """Takes the ends of all partitions of the repartitioned inputs, as seen between a fetch and ``arrived``."""
+    def on_end_offsets(self, ends: Mapping[TopicPartition, int], wall_ms: int) -> None:
+        """Takes the ends of all partitions of the repartitioned inputs, as seen between a fetch and ``on_fetched``."""
         if self._exchange is not None:
-            self._exchange.saw_ends(ends, wall_ms)
+            self._exchange.on_end_offsets(ends, wall_ms)
 
-    def arrived(self, topic: str, fetched: Fetched) -> None:
+    def on_fetched(self, topic: str, fetched: Fetched) -> None:
         """Takes news of an input. Raises StreamsError."""
         source = self._by_topic[topic]
         if fetched.records and self._exchange is not None:
             source.arrived_ms = self._exchange.ends_ms
-        source.arrived(fetched)
+        source.on_fetched(fetched)
 
     @property
-    def held(self) -> int:
+    def buffered_record_count(self) -> int:
         """The number of records that have arrived and are not processed."""
         return sum(len(source.records) for source in self._inputs + self._origins)
 
     @property
-    def waits(self) -> bool:
+    def is_waiting_for_input(self) -> bool:
         """Whether nothing can be processed before a record of an input that lags has arrived."""
-        if self._exchange is not None and self._exchange.hungry:
+        if self._exchange is not None and self._exchange.needs_records:
             return True
         return any(source.lags and not source.records for source in self._inputs)
 
     @property
-    def laggard(self) -> str | None:
-        """See ``StreamTime.laggard``."""
-        return self._time.laggard
+    def lagging_upstream_task(self) -> str | None:
+        """See ``StreamTime.lagging_upstream_task``."""
+        return self._time.lagging_upstream_task
 
     @property
-    def stream_ms(self) -> int:
+    def stream_time_ms(self) -> int:
         """The task's stream time."""
         return self._time.now_ms
 
     @property
-    def set_back_ms(self) -> int:
+    def stream_time_rewind_ms(self) -> int:
         """How far stream time was ahead of the clock, if it was set back since the last commit."""
         return self._time.set_back_ms
 
     @property
-    def hungry(self) -> list[TopicPartition]:
+    def inputs_needing_records(self) -> list[TopicPartition]:
         """The inputs without a record."""
-        return [source.where for source in self._by_topic.values() if source.hungry]
+        return [source.where for source in self._by_topic.values() if source.needs_records]
 
     @property
     def at_end(self) -> bool:
@@ -182,7 +182,7 @@ class Machine:
         timers = (state for state in self._by_stream_time if isinstance(state, Timer))
         return [timer for timer in timers if self._draft.rows[timer].next_due()[0] <= wall_ms]
 
-    def work(self, wall_ms: int, room_bytes: int, enough: Callable[[], bool]) -> bool:
+    def process_records_and_timers(self, wall_ms: int, room_bytes: int, enough: Callable[[], bool]) -> bool:
         """Processes records and timers, until it has filled ``room_bytes`` or has had ``enough``: then returns True.
 
         Raises SchemaNeededError (call it again), ProcessingError (all before can be committed), StreamsError and
@@ -193,98 +193,98 @@ class Machine:
         self._rested = False
         token = CURRENT.set(draft)
         try:
-            if self._mark is None or (self._mark.idle and self.held):
-                self._send_mark(idle=False)  # before any output, so that the readers wait for this task
+            if self._mark is None or (self._mark.idle and self.buffered_record_count):
+                self._send_watermark(idle=False)  # before any output, so that the readers wait for this task
             while self._step():
                 if draft.size >= full or enough():
                     break
             else:
                 self._rested = True
-            self._send_mark(idle=self._time.idle)
+            self._send_watermark(idle=self._time.idle)
         finally:
             CURRENT.reset(token)
             if self._exchange is not None:
                 for sender in self._exchange.senders.values():
                     sender.flush(to_end=self._to_end)
             if self.keys is not None:
-                self.keys.judge()  # also after a failed call, whose cause may be a missed look-up
+                self.keys.check_copartitioning()  # also after a failed call, whose cause may be a missed look-up
         return not self._rested
 
     def _step(self) -> bool:
         """Does the next thing, and returns whether there was one. The order does not depend on when commits fall."""
         draft, time = self._draft, self._time
         if draft.soonest_ms <= time.now_ms:
-            draft.soonest_ms = self._fire(self._by_stream_time, time.now_ms)
+            draft.soonest_ms = self._expire_next_due_row(self._by_stream_time, time.now_ms)
             return True
-        if self._by_wall_clock and self._fire(self._by_wall_clock, draft.wall_ms) < 0:
+        if self._by_wall_clock and self._expire_next_due_row(self._by_wall_clock, draft.wall_ms) < 0:
             return True
         exchange = self._exchange
-        if exchange is not None and self._repartition(exchange):
+        if exchange is not None and self._repartition_next_record(exchange):
             return True
-        source = oldest(self._inputs, time, draft.wall_ms)
-        if (exchange is not None and exchange.holds_back(source)) or source is None:
+        source = input_with_oldest_record(self._inputs, time, draft.wall_ms)
+        if (exchange is not None and exchange.must_wait_for_older(source)) or source is None:
             confirmed = all(each.fresh and not each.lags for each in self._inputs)
-            confirmed = confirmed and (exchange is None or exchange.is_silent(draft.wall_ms))
-            return not self.doubts_clock and time.waited(draft.wall_ms, confirmed=confirmed)
+            confirmed = confirmed and (exchange is None or exchange.is_idle(draft.wall_ms))
+            return not self.doubts_clock and time.advance_while_idle(draft.wall_ms, confirmed=confirmed)
         if (kind := type(source.head)) is Arrival:
             assert isinstance(source, Receiver)
             source.end_batch()
         elif kind is Mark:
-            time.marked(source.where.topic, source.head, draft.wall_ms)
+            time.on_upstream_watermark(source.where.topic, source.head, draft.wall_ms)
         elif source.source.is_table:
-            self._handle(source)  # moves no time: one changed row would make all records of a backfill late
+            self._handle_next_record(source)  # moves no time: one changed row would make all records of a backfill late
         else:
-            time.saw(source.time_ms, draft.wall_ms)
+            time.observe_event_time(source.time_ms, draft.wall_ms)
             if draft.soonest_ms <= time.now_ms:
                 return True  # what is due by this record's time comes before the record
             if telemetry.tracer is None:
-                self._handle(source)
+                self._handle_next_record(source)
             else:
-                with self._span(source.where, source.records[0]):
-                    self._handle(source)
+                with self._trace_processing(source.where, source.records[0]):
+                    self._handle_next_record(source)
         source.records.popleft()
         source.head = None
         return True
 
-    def _repartition(self, exchange: Exchange) -> bool:
+    def _repartition_next_record(self, exchange: Exchange) -> bool:
         """Sends one record to the task of its key, and returns whether there was one."""
         for sender in exchange.senders.values():
             origin = sender.origin
-            if origin.records and sender.ahead < AHEAD_BYTES:
-                self._draft.begin(-1)
+            if origin.records and sender.bytes_ahead < AHEAD_BYTES:
+                self._draft.begin_call(-1)
                 try:
                     sender.send_next()
                 except SchemaNeededError:
                     raise
                 except Exception as error:
-                    with self._span(origin.where, origin.records[0]):
-                        self._unreadable(origin, error)
+                    with self._trace_processing(origin.where, origin.records[0]):
+                        self._on_unreadable_record(origin, error)
                 origin.processed += type(origin.head) is not Mark
                 origin.records.popleft()
                 return True
         return False
 
-    def _handle(self, source: Input) -> None:
+    def _handle_next_record(self, source: Input) -> None:
         draft, record = self._draft, source.head
-        draft.begin(source.time_ms)
+        draft.begin_call(source.time_ms)
         draft.raw = source.records[0]
         source.calls += 1
         if isinstance(record, Exception):
-            self._unreadable(source, record)
+            self._on_unreadable_record(source, record)
         else:
             try:
                 if 0 < source.calls < EVERY_CALLS or self.keys is None:
                     for handler in source.source.handlers:
                         handler(record, self._task)
                 else:
-                    self._handle_sampled(source)
+                    self._handle_with_key_sampling(source)
             except Exception as error:
-                self._failed(source.where, draft.raw, error)
+                self._on_processing_failed(source.where, draft.raw, error)
         if type(source) is Input:  # a repartitioned record was counted when it was sent
             source.processed += 1
 
     @contextlib.contextmanager
-    def _span(self, where: TopicPartition, raw: RawRecord) -> Iterator[None]:
+    def _trace_processing(self, where: TopicPartition, raw: RawRecord) -> Iterator[None]:
         if (tracer := telemetry.tracer) is None:
             yield
             return
@@ -295,15 +295,15 @@ class Machine:
         finally:
             span.end(self._error_type)
 
-    def _handle_sampled(self, source: Input) -> None:
+    def _handle_with_key_sampling(self, source: Input) -> None:
         source.calls, name = min(source.calls, 0), source.source.topic.name
         encoded = self._draft.raw.key if name == source.where.topic else None
-        with self._sampling(name, source.head.key, encoded or b""):
+        with self._sample_used_keys(name, source.head.key, encoded or b""):
             for handler in source.source.handlers:
                 handler(source.head, self._task)
 
     @contextlib.contextmanager
-    def _sampling(self, name: str = "", key: object = None, encoded: bytes = b"") -> Iterator[None]:
+    def _sample_used_keys(self, name: str = "", key: object = None, encoded: bytes = b"") -> Iterator[None]:
         used: list[tuple[object, object]] = []
         token = USED_KEYS.set(used)
         try:
@@ -311,14 +311,16 @@ class Machine:
         finally:
             USED_KEYS.reset(token)
             if self.keys is not None:
-                self.keys.called(name, Seen(key, self.partition, encoded), used, self._draft.rows)
+                self.keys.on_handler_called(name, Seen(key, self.partition, encoded), used, self._draft.rows)
 
-    def _unreadable(self, source: Input, error: Exception) -> None:
+    def _on_unreadable_record(self, source: Input, error: Exception) -> None:
         topic = source.source.topic
         own_policy = isinstance(error, DecodeError) and topic.policy != "raise"
-        self._failed(source.where, source.records[0], error, (topic.policy, topic.dead_letters) if own_policy else None)
+        self._on_processing_failed(
+            source.where, source.records[0], error, (topic.policy, topic.dead_letters) if own_policy else None
+        )
 
-    def _fire(self, states: list[State[Any, Any]], now_ms: int) -> int:
+    def _expire_next_due_row(self, states: list[State[Any, Any]], now_ms: int) -> int:
         """Expires the row that is due first and returns -1, or returns that row's time if it is later than now."""
         draft, first, due_ms, key = self._draft, None, NEVER, b""
         for state in states:
@@ -326,33 +328,35 @@ class Machine:
                 first, (due_ms, key) = state, found
         if first is None or due_ms > now_ms:
             return due_ms
-        draft.begin(due_ms)
+        draft.begin_call(due_ms)
         due = first.expire(draft, draft.rows[first], key)
         if due is not None:
             if self._processor.policy != "stop":
-                draft.begin(due_ms)  # a failed call is not repeated, so its row stays removed
+                draft.begin_call(due_ms)  # a failed call is not repeated, so its row stays removed
             if telemetry.tracer is None:
-                self._call(first.topic.name, due, due_ms)
+                self._run_due_callback(first.topic.name, due, due_ms)
             else:
-                with self._span(TopicPartition(first.topic.name, self.partition), RawRecord(-1)):
-                    self._call(first.topic.name, due, due_ms)
+                with self._trace_processing(TopicPartition(first.topic.name, self.partition), RawRecord(-1)):
+                    self._run_due_callback(first.topic.name, due, due_ms)
         return -1
 
-    def _call(self, changelog: str, due: Due, due_ms: int) -> None:
+    def _run_due_callback(self, changelog: str, due: Due, due_ms: int) -> None:
         self._fired += 1
         try:
             if self._fired > FIRST_CALLS and self._fired % EVERY_CALLS:
                 due.call(self._task)
             else:
-                with self._sampling():
+                with self._sample_used_keys():
                     due.call(self._task)
         except Exception as error:
-            self._failed(TopicPartition(changelog, self.partition), RawRecord(-1, due_ms, due.key, due.value), error)
+            self._on_processing_failed(
+                TopicPartition(changelog, self.partition), RawRecord(-1, due_ms, due.key, due.value), error
+            )
 
-    def _failed(
+    def _on_processing_failed(
         self, where: TopicPartition, raw: RawRecord, error: Exception, policy: tuple[str, str] | None = None
     ) -> None:
-        self._draft.take_back()
+        self._draft.roll_back_call()
         self._error_type = telemetry.error_type(error)
         if isinstance(error, StreamsError | StoreError):
             raise error
@@ -367,21 +371,21 @@ class Machine:
             raise ProcessingError(*where, raw.offset, text) from error
         if dead_letters:
             # With the record's own timestamp, retention might delete the letter at once.
-            send = partial(self._draft.send, dead_letters, timestamp_ms=self._draft.wall_ms)
+            send = partial(self._draft.add_output, dead_letters, timestamp_ms=self._draft.wall_ms)
             try:
                 send(raw.value, raw.key, failure_headers(where, raw, text))
             except ValueError:  # too large: the letter only names the record's place
                 send(None, None, failure_headers(where, RawRecord(raw.offset, raw.timestamp), text))
                 if (tracer := telemetry.tracer) is not None:  # a whole letter has its record's context
-                    self._draft.trace_last(tracer)
+                    self._draft.trace_last_output(tracer)
         self._draft.size += len(text)
         self.failures.append(Failure(where.topic, self._error_type, text))
 
-    def _send_mark(self, *, idle: bool) -> None:
+    def _send_watermark(self, *, idle: bool) -> None:
         if not self._processor.fed:
             return
         draft, before = self._draft, self._mark
-        mark = Mark(self._processor.name, self.partition, self._partitions, self._mark_ms, idle, self._empty)
+        mark = Mark(self._processor.name, self.partition, self._partitions, self._watermark_ms, idle, self._empty)
         if idle and before is not None and before.idle:
             is_news = abs(draft.wall_ms - self._marked_ms) >= MARK_AGAIN_MS
         else:
@@ -390,14 +394,14 @@ class Machine:
             self._mark, self._marked_ms = mark, draft.wall_ms
             headers = [(MARK_HEADER, msgspec.json.encode(mark))]
             for topic in self._processor.fed:
-                draft.send(topic, None, None, headers, EVERY_PARTITION, draft.wall_ms)
+                draft.add_output(topic, None, None, headers, EVERY_PARTITION, draft.wall_ms)
 
     @property
-    def _mark_ms(self) -> int:
+    def _watermark_ms(self) -> int:
         """The time for a mark: rows that are due and not fired yet hold it back."""
-        now_ms = self._time.time_to_tell(self._draft.wall_ms)
-        if self._exchange is not None and self._time.times.highest_ms < 0:
-            now_ms = self._exchange.turn_ms_reached  # no key has come to this task
+        now_ms = self._time.time_for_downstream(self._draft.wall_ms)
+        if self._exchange is not None and self._time.checkpoint_times.highest_ms < 0:
+            now_ms = self._exchange.reached_event_time_ms  # no key has come to this task
         if self._draft.soonest_ms <= now_ms:
             now_ms = min([now_ms, *(self._draft.rows[state].next_due()[0] - 1 for state in self._by_stream_time)])
         return max(now_ms - self._delay_ms, -1)
@@ -405,12 +409,12 @@ class Machine:
     # A commit
 
     @property
-    def size(self) -> int:
+    def uncommitted_bytes(self) -> int:
         """The bytes of the uncommitted outputs and rows."""
         return self._draft.size
 
     @property
-    def uncommitted(self) -> bool:
+    def has_uncommitted_work(self) -> bool:
         """Whether there is anything to commit."""
         draft, checkpoint = self._draft, self._checkpoint
         has_run_on = draft.soonest_ms < NEVER and self._time.now_ms >= checkpoint.times.stream_ms + RUN_ON_MS
@@ -421,12 +425,12 @@ class Machine:
         )
 
     @property
-    def processed(self) -> dict[str, int]:
+    def processed_counts(self) -> dict[str, int]:
         """By input, the number of uncommitted records."""
         return {topic: source.processed for topic, source in self._by_topic.items() if source is not self._exchange}
 
     @property
-    def late(self) -> tuple[int, bool]:
+    def late_record_stats(self) -> tuple[int, bool]:
         """(the number of uncommitted late records, whether ``idle`` has made one of them late)."""
         return self._draft.late, self._draft.late_by_idle
 
@@ -438,45 +442,45 @@ class Machine:
     @property
     def offsets(self) -> dict[str, int]:
         """By input, the offset behind the processed records."""
-        return {topic: source.offset for topic, source in self._by_topic.items()}
+        return {topic: source.resume_offset for topic, source in self._by_topic.items()}
 
     @property
     def changed_rows(self) -> dict[str, dict[bytes, Row]]:
-        """By changelog, the uncommitted rows. After ``changes`` the checkpoint is one of them."""
+        """By changelog, the uncommitted rows. After ``build_changelog_records`` the checkpoint is one of them."""
         changed = {state.topic.name: self._draft.rows[state].changed for state in self._processor.states}
         changed[self._processor.checkpoints] = self._checkpoint_rows
         return {topic: rows for topic, rows in changed.items() if rows}
 
-    def changes(self) -> Iterator[Output]:
+    def build_changelog_records(self) -> Iterator[Output]:
         """The records for the changelogs: each changed key once, and a checkpoint. Call it once for a commit."""
         checkpoint = self._checkpoint
         checkpoint.offsets |= self.offsets  # another version of the processor may have more inputs
-        checkpoint.times = self._time.times
+        checkpoint.times = self._time.checkpoint_times
         if self._exchange is not None:
-            self._exchange.note_progress()
+            self._exchange.update_checkpoint()
         for topic, rows in self.changed_rows.items():
             checkpoint.written[topic] = checkpoint.written.get(topic, 0) + len(rows)
         self._checkpoint_rows = self._draft.schemas.changed | {CHECKPOINT_KEY: (msgspec.json.encode(checkpoint), None)}
         for topic, rows in self.changed_rows.items():
             for key, (value, due_ms) in rows.items():
-                yield Output(topic, value, key, headers_of(due_ms), self.partition, self._draft.wall_ms)
+                yield Output(topic, value, key, due_time_headers(due_ms), self.partition, self._draft.wall_ms)
 
-    def saved(self, counts: Counts) -> None:
+    def on_committed(self, counts: Counts) -> None:
         """Notes that all is committed and in the store, and adds it to ``counts``."""
-        counts.records += sum(self.processed.values())
+        counts.records += sum(self.processed_counts.values())
         counts.late += self._draft.late
         counts.failed += len(self.failures)
         self.failures, self._checkpoint_rows = [], {}
         for source in self._by_topic.values():
             source.processed = 0
         self._time.set_back_ms = 0
-        self._draft.saved()
+        self._draft.on_committed()
 
-    def dropped(self) -> None:
+    def on_dropped(self) -> None:
         """Notes that no commit will follow."""
         self._draft.end_spans(UNCOMMITTED)
 
     @property
-    def rows(self) -> list[Rows]:
+    def row_caches(self) -> list[Rows]:
         """The caches."""
         return list(self._draft.rows.values())

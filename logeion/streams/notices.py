@@ -35,22 +35,22 @@ class Notices:
         self._laggards: set[str] = set()
         self._next_s: dict[str, float] = {}  # by advice
 
-    def committed(self, processor: Processor, machine: Machine, counts: Counts, now_s: float) -> None:
-        """Call it before ``Machine.saved``."""
+    def log_commit_warnings(self, processor: Processor, machine: Machine, counts: Counts, now_s: float) -> None:
+        """Call it before ``Machine.on_committed``."""
         for failure in machine.failures:
             log.warning("%r goes on after %s", processor, failure.text)
         while machine.keys is not None and machine.keys.warnings:
             log.warning("%s", machine.keys.warnings.pop())
-        if (laggard := machine.laggard) is not None and laggard not in self._laggards:
+        if (laggard := machine.lagging_upstream_task) is not None and laggard not in self._laggards:
             self._laggards.add(laggard)
             log.warning("the time of %r waits for %s", processor, laggard)
-        if machine.set_back_ms:
+        if machine.stream_time_rewind_ms:
             log.warning(
                 "%r sets the stream time of task %d back: it was ahead of the clock by %s. Windows and timers may have "
                 "been due too early, and are not repeated. Check the clocks of the processor's hosts",
-                *(processor, machine.partition, timedelta(seconds=machine.set_back_ms // 1000)),
+                *(processor, machine.partition, timedelta(seconds=machine.stream_time_rewind_ms // 1000)),
             )
-        late, by_idle = machine.late
+        late, by_idle = machine.late_record_stats
         advice = IDLE_ADVICE if by_idle else ADVICE
         if late and now_s >= self._next_s.get(advice, now_s):
             self._next_s[advice] = now_s + LATE_WARNING_S
@@ -59,6 +59,6 @@ class Notices:
                 processor,
                 counts.late + late,
                 machine.partition,
-                datetime.fromtimestamp(machine.stream_ms / 1000, UTC).isoformat(timespec="milliseconds"),
+                datetime.fromtimestamp(machine.stream_time_ms / 1000, UTC).isoformat(timespec="milliseconds"),
                 advice,
             )

@@ -28,7 +28,7 @@ from .windows import (
     SessionWindows,
     Tumbling,
     Window,
-    check_span,
+    check_duration,
 )
 
 if TYPE_CHECKING:
@@ -129,11 +129,13 @@ class Processor:
     ) -> Callable[[Handler[K, V]], Handler[K, V]]:
         """Decorates a handler of this topic's records. ``time`` gives a record's event time; default: its timestamp."""
 
-        def add(handler: Handler[K, V]) -> Handler[K, V]:
-            self._source(topic, time, is_table=False).handlers.append(_plain(handler, "record", "task"))
+        def register_handler(handler: Handler[K, V]) -> Handler[K, V]:
+            self._get_or_add_source(topic, time, is_table=False).handlers.append(
+                _require_plain_function(handler, "record", "task")
+            )
             return handler
 
-        return add
+        return register_handler
 
     @overload
     def table(self, name: str, *, key: type[K], value: type[V], ttl: int | None = None) -> Table[K, V]: ...
@@ -149,8 +151,8 @@ class Processor:
         ``value=dict[int, int]``: a bare ``dict`` would return ``{"200": 1}``.
         """
         if ttl is not None:
-            check_span("ttl", ttl)
-        table = Table(name, Topic(self._changelog(name), key=key, value=value), ttl)
+            check_duration("ttl", ttl)
+        table = Table(name, Topic(self._new_changelog_name(name), key=key, value=value), ttl)
         self.states.append(table)
         return table
 
@@ -190,8 +192,8 @@ class Processor:
         Protobuf follow their own rules, such as an Enum's ``UNKNOWN``. In all codecs, new validators apply to old rows,
         and may change their values.
         """
-        name = f"of-{_typed(topic).name}"
-        changelog = self._changelog(name)
+        name = f"of-{_require_typed_topic(topic).name}"
+        changelog = self._new_changelog_name(name)
         if everywhere:
             if history is not None or time is not None:
                 raise ConfigError(
@@ -199,21 +201,25 @@ class Processor:
                 )
             if isinstance(topic, Repartitioned):
                 raise ConfigError(f"everywhere=True takes the topic itself, {topic.origin!r}, without repartition(…)")
-            self._check_unused(topic.name)
+            self._check_topic_unused(topic.name)
             whole = topic.with_tombstones()
             self.everywhere.append(Everywhere(name, whole, whole))
             return self.everywhere[-1]
         key, value, codec = topic.types
-        source = self._source(topic.with_tombstones(), time and _of_values(_plain(time, "record")), is_table=True)
+        source = self._get_or_add_source(
+            topic.with_tombstones(),
+            time and _tombstone_safe_event_time(_require_plain_function(time, "record")),
+            is_table=True,
+        )
         origin = self.sources[(topic.origin if isinstance(topic, Repartitioned) else topic).name].topic
         table: TableOf[K, V] = TableOf(name, Topic(changelog, key=key, value=value, codec=codec), origin)
         if history is not None:
-            check_span("history", history)
-            rows: Topic[K, V] = Topic(self._changelog(f"history-{name}"), key=key, value=value, codec=codec)
+            check_duration("history", history)
+            rows: Topic[K, V] = Topic(self._new_changelog_name(f"history-{name}"), key=key, value=value, codec=codec)
             table = HistoryOf(name, table.topic, origin, Versions(f"history-{name}", rows, history))
             self.states.append(table.versions)
             source.read_ahead = True
-        source.handlers.append(table.take)
+        source.handlers.append(table.on_record)
         self.states.append(table)
         return table
 
@@ -228,12 +234,17 @@ class Processor:
         if clock not in ("event", "wall"):
             raise ConfigError(f"clock={clock!r}: must be 'event' or 'wall'")
 
-        def add(fire: Callable[[K, Task], object]) -> Timer[K]:
-            timer = Timer(name, Topic(self._changelog(name), key=key), clock, _plain(fire, "key", "task"))
+        def register_timer(fire: Callable[[K, Task], object]) -> Timer[K]:
+            timer = Timer(
+                name,
+                Topic(self._new_changelog_name(name), key=key),
+                clock,
+                _require_plain_function(fire, "key", "task"),
+            )
             self.states.append(timer)
             return timer
 
-        return add
+        return register_timer
 
     def window(
         self,
@@ -271,27 +282,29 @@ class Processor:
         if value is None and (start is None or isinstance(start, list | dict | set | frozenset | tuple)):
             raise ConfigError(f"window {name!r}: start={start!r} does not tell its type; add value=, such as list[int]")
 
-        def add(function: Callable[[A, V], A]) -> Callable[[A, V], A]:
+        def register_aggregation(function: Callable[[A, V], A]) -> Callable[[A, V], A]:
             changelog: Topic[Any, Any] = Topic(
-                self._changelog(name), key=_typed(topic).types[0], value=cast(Any, value or type(start))
+                self._new_changelog_name(name),
+                key=_require_typed_topic(topic).types[0],
+                value=cast(Any, value or type(start)),
             )
             aggregation = Aggregation(
                 start,
-                _plain(function, "total", "value"),
-                merge and _plain(merge, "total", "other_total"),
-                to if isinstance(to, Topic) else _plain(to, "window", "task"),
-                late and _typed(late),
+                _require_plain_function(function, "total", "value"),
+                merge and _require_plain_function(merge, "total", "other_total"),
+                to if isinstance(to, Topic) else _require_plain_function(to, "window", "task"),
+                late and _require_typed_topic(late),
             )
             windows = (
                 SessionWindows(name, changelog, kind, aggregation)
                 if isinstance(kind, Session)
                 else (DailyWindows if kind.zone else FixedWindows)(name, changelog, kind, aggregation)
             )
-            self._source(topic, time, is_table=False).handlers.append(windows.take)
+            self._get_or_add_source(topic, time, is_table=False).handlers.append(windows.on_record)
             self.states.append(windows)
             return function
 
-        return add
+        return register_aggregation
 
     @overload
     def repartition(
@@ -331,13 +344,15 @@ class Processor:
         to start if keys could be separated from their state, and if a repartition is removed. It cannot see a changed
         ``by``, or a handler that moves to a repartition while another stays: give their state a new name.
         """
-        if isinstance(_typed(topic), Repartitioned):
+        if isinstance(_require_typed_topic(topic), Repartitioned):
             raise ConfigError(f"{topic.name} is repartitioned already: give repartition(…) the topic itself")
         if key is not None and by is None:
             raise ConfigError("repartition(…, key=) is the type of the new keys: give their function as by=")
         name = f"{topic.name.lstrip('._-')}-repartitioned" if name is None else name
         _check_name(name)
-        new = Repartitioned(name, topic, key or topic.types[0], None if by is None else _plain(by, "record"))
+        new = Repartitioned(
+            name, topic, key or topic.types[0], None if by is None else _require_plain_function(by, "record")
+        )
         known = self._repartitioned.setdefault(name, new)
         if (known.origin.name, known.types, known.by) != (topic.name, new.types, by):
             raise ConfigError(f"processor {self.name!r} has another repartition named {name!r}: give this one a name=")
@@ -355,7 +370,7 @@ class Processor:
         The other processor's time stops while this one is down, and its log names the task for which it waits. So if
         you give this processor a new name, give it a new topic too.
         """
-        self._check_unused(_typed(topic).name)
+        self._check_topic_unused(_require_typed_topic(topic).name)
         self.fed.append(topic.name)
 
     @property
@@ -382,37 +397,39 @@ class Processor:
         """The topics that hold the state, that of the checkpoints included."""
         return [*(state.topic.name for state in self.states), self.checkpoints]
 
-    def _changelog(self, name: str) -> str:
+    def _new_changelog_name(self, name: str) -> str:
         _check_name(name)
         if name.lower() in (state.name.lower() for state in (*self.states, *self.everywhere)):
             raise ConfigError(f"processor {self.name!r} has a table, timer or window named {name!r} already")
         return f"{self.name}-{name}-changelog"
 
-    def _source(self, topic: Topic[Any, Any], time: EventTime[Any, Any] | None, *, is_table: bool) -> ProcessorInput:
+    def _get_or_add_source(
+        self, topic: Topic[Any, Any], time: EventTime[Any, Any] | None, *, is_table: bool
+    ) -> ProcessorInput:
         home = self.sources
         if isinstance(topic, Repartitioned):
             origin = topic.origin.with_tombstones() if is_table else topic.origin
-            home = self._source(origin, None, is_table=is_table).routes
+            home = self._get_or_add_source(origin, None, is_table=is_table).routes
             self.sources.setdefault(self.exchange, ProcessorInput(Topic(self.exchange), is_table=True))
-        source = home.get(_typed(topic).name)
+        source = home.get(_require_typed_topic(topic).name)
         if source is None or source.is_table != is_table:
-            self._check_unused(topic.name)
+            self._check_topic_unused(topic.name)
             source = home[topic.name] = ProcessorInput(topic, is_table)
             if home is not self.sources:
                 self.routes[topic.name] = source
         if source.topic.types != topic.types or (time and source.time and time is not source.time):
             raise ConfigError(f"all handlers of topic {topic.name!r} need the same types, and at most one time=")
-        source.time = source.time or (time and _plain(time, "record"))
+        source.time = source.time or (time and _require_plain_function(time, "record"))
         return source
 
-    def _check_unused(self, topic: str) -> None:
+    def _check_topic_unused(self, topic: str) -> None:
         if topic in (*self.sources, *self.routes, *self.fed, *(lookup.topic.name for lookup in self.everywhere)):
             raise ConfigError(
                 f"processor {self.name!r} uses topic {topic!r} already: a topic has handlers, or is a table, or is fed"
             )
 
 
-def _of_values(time: EventTime[K, V]) -> EventTime[K, V]:
+def _tombstone_safe_event_time(time: EventTime[K, V]) -> EventTime[K, V]:
     """A tombstone has no field with a time."""
     return lambda record: record.timestamp_ms if record.value is None else time(record)
 
@@ -422,13 +439,13 @@ def _check_name(name: str) -> None:
         raise ConfigError(f"the name {name!r} becomes part of a topic's name: use letters, digits, '.', '_' and '-'")
 
 
-def _typed(topic: Topic[K, V]) -> Topic[K, V]:
+def _require_typed_topic(topic: Topic[K, V]) -> Topic[K, V]:
     if not isinstance(topic, Topic):
         raise ConfigError(f"a processor takes topics with their types: write Topic({topic!r}, key=…, value=…)")
     return topic
 
 
-def _plain(function: A, *arguments: str) -> A:
+def _require_plain_function(function: A, *arguments: str) -> A:
     """Raises ConfigError for a function that would fail at each call: "skip" would then drop all records."""
     wanted = f"{function!r} must be a plain function of ({', '.join(arguments)}), without async and yield"
     if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function) or not callable(function):

@@ -27,14 +27,14 @@ class Repartitioned(Topic[K, V]):
         self._types = key, value, codec  # ``keys`` encodes the new keys, so they need not fit the codec
         self.origin: Topic[Any, V] = origin
         self.by: Callable[[Any], K | None] | None = by
-        self.keys: Topic[K, bytes] = placed_keys(key, codec)
+        self.keys: Topic[K, bytes] = partitioning_key_encoder(key, codec)
 
     def encode(self, value: V | None, key: K | None) -> NoReturn:
         """Raises TypeError."""
         raise TypeError(f"{self.name} is a repartitioned input, so nothing can be sent to it: send to {self.origin!r}")
 
 
-def placed_keys(key: type[K], codec: Codec) -> Topic[K, bytes]:
+def partitioning_key_encoder(key: type[K], codec: Codec) -> Topic[K, bytes]:
     """Encodes the bytes by which a key is placed. They are JSON if possible, so that inputs of two codecs meet."""
     if hasattr(key, "DESCRIPTOR"):
         return Topic("keys", key=key, codec="protobuf")

@@ -14,14 +14,14 @@ from pathlib import Path
 from typing import Any, Literal, Unpack
 
 from logeion.client import crashes, instance
-from logeion.client.aio.connecting import cluster_of
+from logeion.client.aio.connecting import build_cluster
 from logeion.client.arguments import checks_arguments
 from logeion.client.settings import ClientSettings
 from logeion.wire.errors import ConfigError
 
 from .cluster.copies import log
 from .cluster.runtime import Runtime, Settings
-from .cluster.stop_signals import noting_signals
+from .cluster.stop_signals import capture_stop_signals
 from .errors import StoreError, StreamsError
 from .machine import Counts
 from .processor import Processor
@@ -71,23 +71,23 @@ def run(
         raise ConfigError(f"until={until!r}: must be 'end' or None")
     if instance_id is not None and not re.fullmatch(r"\w[\w.-]*", instance_id, re.ASCII):
         raise ConfigError(f"instance_id={instance_id!r}: use letters, digits, '.', '_' and '-'")
-    cluster = cluster_of(bootstrap, config, settings)
+    cluster = build_cluster(bootstrap, config, settings)
     given_id = instance.name() if instance_id is None else instance.own_id(instance_id)
     root = Path(state_dir or instance.state_dir() or STATE_DIR, processor.name)
     signals: list[int] = []
-    with _own_folder(root, given_id) as (folder, own_id), noting_signals(signals):
+    with _lock_state_directory(root, given_id) as (folder, own_id), capture_stop_signals(signals):
         instance.keep_partitions(processor.name)
         timeouts = session_timeout_ms, transaction_timeout_ms
         chosen = Settings(folder, given_id or own_id, given_id is None, until == "end", *timeouts)
         runtime = Runtime(processor, cluster, chosen)
-        crashes.reading(processor.name)
+        crashes.register_reader(processor.name)
         try:
             runtime.run(lambda: bool(signals) or (stop is not None and stop.is_set()))
         except StreamsError as error:
             if instance.name() is None:
                 raise
             log.exception("%r has stopped", processor)
-            crashes.raised(error)
+            crashes.on_exception_raised(error)
             raise SystemExit(instance.EXIT_FAILED) from error
     if signals and instance.name() is not None:
         # The runner takes the exit code 0 for finished work, and would not start this instance again.
@@ -96,7 +96,7 @@ def run(
 
 
 @contextlib.contextmanager
-def _own_folder(root: Path, name: str | None) -> Iterator[tuple[Path, str]]:
+def _lock_state_directory(root: Path, name: str | None) -> Iterator[tuple[Path, str]]:
     """Locks the folder of this name, or else the first free one of 0, 1, 2 and so on. Yields it, with an id kept there.
 
     By that id a process that is started again takes the place of its killed predecessor at once.

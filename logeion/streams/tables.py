@@ -10,11 +10,11 @@ from typing import Any, Generic, NamedTuple, TypeVar, overload
 
 from logeion.client import topics
 from logeion.client.codecs import SchemaCodec
-from logeion.client.producer.record_bytes import checked_timestamp
+from logeion.client.producer.record_bytes import validate_timestamp
 from logeion.client.topics import Topic
 from logeion.wire.records import Record as RawRecord
 
-from .draft import Draft, Record, Task, current
+from .draft import Draft, Record, Task, current_draft_and_rows
 from .errors import StreamsError
 from .state.outlines import outline_of
 from .state.rows import Rows
@@ -43,7 +43,7 @@ class State(Generic[K, V]):
         """Internal: a ``Processor`` makes its tables and timers."""
         self.name: str = name
         self.topic: Topic[K, V] = topic
-        self.shape: str = f"{kind} with keys of {_described(topic.types[0])}"
+        self.shape: str = f"{kind} with keys of {_format_key_type(topic.types[0])}"
         self.by_wall_clock: bool = False
         self.copy_of: str | None = None  # the table_of whose payloads it holds
         self._encode_key, self._encode_value, self._decode_value = topic.state_coders
@@ -71,11 +71,11 @@ class State(Generic[K, V]):
         """Internal: decodes a value of the task with these schemas. Raises ValueError, StreamsError."""
         if self.avro is None:
             return self.topic.decode_value(stored)
-        return schemas.avro_value(self.copy_of or self.name, self.avro, stored)
+        return schemas.decode_avro_row(self.copy_of or self.name, self.avro, stored)
 
     def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due | None:
         """Internal: removes a row that is due. Returns what the program has to do about it."""
-        draft.put(rows, key, None)
+        draft.put_row(rows, key, None)
         return None
 
     def encoded_key(self, key: K | None) -> bytes:
@@ -91,9 +91,9 @@ class State(Generic[K, V]):
         try:
             return self._encode_value(value)
         except (TypeError, ValueError) as cause:
-            raise TypeError(self._misfit(value, cause)) from cause
+            raise TypeError(self._format_value_error(value, cause)) from cause
 
-    def _misfit(self, value: object, cause: Exception) -> str:
+    def _format_value_error(self, value: object, cause: Exception) -> str:
         return f"{self!r} cannot hold {value!r:.80}: {cause}"
 
     def decoded(self, decode: Callable[[bytes], D], stored: bytes) -> D:
@@ -110,11 +110,11 @@ class State(Generic[K, V]):
 class Lookup(State[K, V]):
     """A table that can only be read. Each value that it returns is a copy."""
 
-    def _stored(self, key: bytes) -> bytes | None:
-        return current(self)[1].get(key)[0]
+    def _get_stored_bytes(self, key: bytes) -> bytes | None:
+        return current_draft_and_rows(self)[1].get(key)[0]
 
     def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
-        return current(self)[1].items()
+        return current_draft_and_rows(self)[1].items()
 
     @overload
     def get(self, key: K) -> V | None: ...
@@ -124,7 +124,7 @@ class Lookup(State[K, V]):
 
     def get(self, key: K, default: Any = None) -> Any:
         """The key's value, or ``default``."""
-        stored = self._stored(self.encoded_key(key))
+        stored = self._get_stored_bytes(self.encoded_key(key))
         return default if stored is None else self.decoded(self._decode_value, stored)
 
     def __getitem__(self, key: K) -> V:
@@ -134,7 +134,7 @@ class Lookup(State[K, V]):
         return value
 
     def __contains__(self, key: K) -> bool:
-        return self._stored(self.encoded_key(key)) is not None
+        return self._get_stored_bytes(self.encoded_key(key)) is not None
 
     def __iter__(self) -> Iterator[K]:
         return self.keys()
@@ -161,12 +161,12 @@ class Copied(Lookup[K, V]):
         self.copy_of: str | None = name
         self._codec = origin.schemas.get("value")
         if self.avro is not None:
-            self._decode_value = lambda stored: self.value_in(self._schemas(), stored)
+            self._decode_value = lambda stored: self.value_in(self._current_schemas(), stored)
 
-    def _schemas(self) -> Schemas:
-        return current(self)[0].schemas
+    def _current_schemas(self) -> Schemas:
+        return current_draft_and_rows(self)[0].schemas
 
-    def row_of(self, record: topics.Record[Any, Any], raw: RawRecord, schemas: Schemas) -> bytes | None:
+    def encode_row(self, record: topics.Record[Any, Any], raw: RawRecord, schemas: Schemas) -> bytes | None:
         """What is stored of a record's value."""
         if record.value is None:
             return None
@@ -176,29 +176,29 @@ class Copied(Lookup[K, V]):
             return self._codec.encode(record.value)
         assert schemas.unframe is not None
         payload, writer = schemas.unframe(self._codec, record, raw)
-        return payload if self.avro is None else schemas.avro_row(self.name, payload, writer)
+        return payload if self.avro is None else schemas.encode_avro_row(self.name, payload, writer)
 
 
 class TableOf(Copied[K, V]):
     """The newest value of each key in the task's partition of an input."""
 
-    def take(self, record: Record[K, V | None], task: Task) -> None:
+    def on_record(self, record: Record[K, V | None], task: Task) -> None:
         """The handler of the input."""
-        draft, rows = current(self)
-        draft.put(rows, self.encoded_key(record.key), self.row_of(record, draft.raw, draft.schemas))
+        draft, rows = current_draft_and_rows(self)
+        draft.put_row(rows, self.encoded_key(record.key), self.encode_row(record, draft.raw, draft.schemas))
 
 
 class Everywhere(Copied[K, V]):
     """The newest value of each key in all partitions of ``topic``. The tasks of a process share one copy."""
 
-    def _schemas(self) -> Schemas:
-        return current(self)[0].everywhere
+    def _current_schemas(self) -> Schemas:
+        return current_draft_and_rows(self)[0].everywhere
 
-    def _stored(self, key: bytes) -> bytes | None:
-        return current(self)[0].everywhere.store.get(self.topic.name, key)[0]
+    def _get_stored_bytes(self, key: bytes) -> bytes | None:
+        return current_draft_and_rows(self)[0].everywhere.store.get(self.topic.name, key)[0]
 
     def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
-        return current(self)[0].everywhere.store.items(self.topic.name)
+        return current_draft_and_rows(self)[0].everywhere.store.items(self.topic.name)
 
 
 class Table(Lookup[K, V]):
@@ -210,9 +210,9 @@ class Table(Lookup[K, V]):
         self._ttl_ms = ttl_ms
 
     def __setitem__(self, key: K, value: V) -> None:
-        draft, rows = current(self)
+        draft, rows = current_draft_and_rows(self)
         due_ms = None if self._ttl_ms is None else max(draft.time_ms, draft.time.ttl_start_ms) + self._ttl_ms
-        draft.put(rows, self.encoded_key(key), self.encoded_value(value), due_ms)
+        draft.put_row(rows, self.encoded_key(key), self.encoded_value(value), due_ms)
 
     def __delitem__(self, key: K) -> None:
         self.pop(key)
@@ -228,8 +228,8 @@ class Table(Lookup[K, V]):
         if default is not _REQUIRED and key not in self:
             return default
         value = self[key]
-        draft, rows = current(self)
-        draft.put(rows, self.encoded_key(key), None)
+        draft, rows = current_draft_and_rows(self)
+        draft.put_row(rows, self.encoded_key(key), None)
         return value
 
 
@@ -244,27 +244,27 @@ class Timer(State[K, bytes]):
 
     def set(self, key: K, at_ms: int) -> None:
         """Sets or moves the key's time, in milliseconds since 1970. A time in the past fires after this call."""
-        draft, rows = current(self)
-        draft.put(rows, self.encoded_key(key), b"", checked_timestamp(at_ms))
+        draft, rows = current_draft_and_rows(self)
+        draft.put_row(rows, self.encoded_key(key), b"", validate_timestamp(at_ms))
 
     def get(self, key: K) -> int | None:
         """The key's time; None if it has none."""
-        return current(self)[1].get(self.encoded_key(key))[1]
+        return current_draft_and_rows(self)[1].get(self.encoded_key(key))[1]
 
     def cancel(self, key: K) -> None:
         """Removes the key's time, if it has one."""
         if self.get(key) is not None:
-            draft, rows = current(self)
-            draft.put(rows, self.encoded_key(key), None)
+            draft, rows = current_draft_and_rows(self)
+            draft.put_row(rows, self.encoded_key(key), None)
 
     def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due:
         """Internal: removes the key's time. Returns the call of the program's function."""
         decoded = self.decoded(self.topic.decode_key, key)
-        draft.put(rows, key, None)
+        draft.put_row(rows, key, None)
         return Due(lambda task: self._fire(decoded, task), key, None)
 
 
-def of_all_tasks(table: Lookup[Any, Any], tasks: Iterable[Iterable[tuple[bytes, D]]]) -> Iterator[tuple[bytes, D]]:
+def merge_task_items(table: Lookup[Any, Any], tasks: Iterable[Iterable[tuple[bytes, D]]]) -> Iterator[tuple[bytes, D]]:
     """The stored items of all tasks, in order of the keys. Raises StreamsError for a key that two tasks have."""
     before = None
     for key, value in heapq.merge(*tasks, key=itemgetter(0)):
@@ -277,7 +277,7 @@ def of_all_tasks(table: Lookup[Any, Any], tasks: Iterable[Iterable[tuple[bytes, 
         yield key, value
 
 
-def _described(key_type: Any) -> str:
+def _format_key_type(key_type: Any) -> str:
     """A type with its fields: one more field changes the bytes of every key."""
     if not isinstance(key_type, type):
         return str(key_type)

@@ -8,22 +8,22 @@ from collections.abc import Iterator
 from typing import Any, TypeVar
 
 from logeion.client.admin.retention import fetch_retention
-from logeion.client.blocking.background import background
+from logeion.client.blocking.background import get_background_loop
 from logeion.client.blocking.client import Client
 from logeion.client.errors import ClosedError, DeadlineError
-from logeion.client.forks import of_the_parent
+from logeion.client.forks import used_after_fork_error
 from logeion.client.positions import TopicPartition
 from logeion.wire.errors import ConfigError, LogeionError, TopicAuthorizationFailedError
 
 from .cluster.copies import log, wall_ms
-from .cluster.layout import existing
+from .cluster.layout import require_topic
 from .cluster.reader import Reader
 from .deploys.checks import Reading
 from .errors import StreamsError
-from .state.store import Store, paged
+from .state.store import Store, iter_paged_rows
 from .state.stored_schemas import Schemas
-from .tables import Everywhere, Lookup, of_all_tasks
-from .task.changelogs import rows_of
+from .tables import Everywhere, Lookup, merge_task_items
+from .task.changelogs import latest_rows_by_key
 from .task.checkpoint import CHECKPOINT_KEY
 from .task.inputs import Fetched
 from .task.table_gaps import TombstoneWatch
@@ -51,18 +51,18 @@ class View(Lookup[K, V]):
             raise StreamsError(f"{table!r} has no changelog", f"read {table.topic!r} itself")
         super().__init__(table.name, table.topic, "a view")
         self._table = table
-        self._decode_value = self._value
+        self._decode_value = self._decode_stored_value
         self._readings: dict[int, Reading] = {}  # by task, once its keys are checked
-        self._background = background()
+        self._background = get_background_loop()
         self._news = threading.Condition()  # guards all below
         self._error: LogeionError | None = None
         self._reader = Reader(client.cluster)
         try:
-            info = self._background.run(existing(client.cluster, self.topic.name))
+            info = self._background.run(require_topic(client.cluster, self.topic.name))
         except StreamsError as error:
             raise StreamsError(error.message, "start the table's processor, which creates it") from error
         self._partitions = [TopicPartition(info.name, partition.index) for partition in info.partitions]
-        spans = self._background.run(self._reader.spans(self._partitions))
+        spans = self._background.run(self._reader.fetch_offset_ranges(self._partitions))
         self._offsets = {tp: span.start for tp, span in spans.items()}
         self._retention = self._background.run(fetch_retention(client.cluster, info.name))
         self._watches = {tp: TombstoneWatch(span.start, wall_ms()) for tp, span in spans.items()}
@@ -74,14 +74,14 @@ class View(Lookup[K, V]):
         self._schema_reader = Reader(client.cluster)
         self._placed: set[TopicPartition] = set()
         for tp, span in spans.items():
-            self._background.loop.call_soon_threadsafe(self._reader.place, tp, span.start, span)
-        self._thread = threading.Thread(target=self._follow, name=f"logeion-view-{self.name}", daemon=True)
+            self._background.loop.call_soon_threadsafe(self._reader.assign_at_offset, tp, span.start, span)
+        self._thread = threading.Thread(target=self._follow_changelog, name=f"logeion-view-{self.name}", daemon=True)
         self._thread.start()
 
     def __enter__(self) -> View[K, V]:
         try:
             self.catch_up()
-            with self._reading():
+            with self._lock_for_reading():
                 self._check_types()
         except BaseException:
             self.close()
@@ -94,7 +94,7 @@ class View(Lookup[K, V]):
     @property
     def lag(self) -> int:
         """How many offsets of the changelog the view is behind, as of its last fetch."""
-        self._check()
+        self._check_usable()
         return self._lag
 
     def catch_up(self, timeout_s: float = 30.0) -> None:
@@ -102,78 +102,80 @@ class View(Lookup[K, V]):
 
         Raises DeadlineError after ``timeout_s`` without any progress.
         """
-        self._check()
-        spans = self._background.run(self._reader.spans(self._partitions))
+        self._check_usable()
+        spans = self._background.run(self._reader.fetch_offset_ranges(self._partitions))
         with self._news:
             while behind := sum(max(span.end - self._offsets[tp], 0) for tp, span in spans.items()):
-                self._check()
+                self._check_usable()
                 if not self._news.wait(timeout_s):
                     raise DeadlineError(f"{self!r} is still {behind} offsets behind", "look for an open transaction")
 
     def close(self) -> None:
         """Stops following, and deletes the file. Does nothing in a forked child."""
-        if self._background.elsewhere:
+        if self._background.is_in_forked_child:
             return
         self._fail(ClosedError("the view was closed"))
         self._thread.join()
-        self._background.end(self._reader.close())
-        self._background.end(self._schema_reader.close())
+        self._background.run_close(self._reader.close())
+        self._background.run_close(self._schema_reader.close())
         with self._news:
             self._store.close()
 
-    def _stored(self, key: bytes) -> bytes | None:
-        with self._reading():
+    def _get_stored_bytes(self, key: bytes) -> bytes | None:
+        with self._lock_for_reading():
             self._check_types()
             values = {int(task): self._store.get(task, key)[0] for task in self._tasks}
         found = [[(key, task.to_bytes(4) + value)] for task, value in values.items() if value is not None]
-        return dict(of_all_tasks(self, found)).get(key)
+        return dict(merge_task_items(self, found)).get(key)
 
-    def _page(self, task: str, first: bytes) -> list[tuple[bytes, bytes]]:
-        with self._reading():
+    def _read_page(self, task: str, first: bytes) -> list[tuple[bytes, bytes]]:
+        with self._lock_for_reading():
             self._check_types()
-            return [(key, int(task).to_bytes(4) + value) for key, value in self._store.page(task, first)]
+            return [(key, int(task).to_bytes(4) + value) for key, value in self._store.read_page(task, first)]
 
     def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
-        return of_all_tasks(self, [paged(self._page, task) for task in self._tasks])
+        return merge_task_items(self, [iter_paged_rows(self._read_page, task) for task in self._tasks])
 
-    def _value(self, stored: bytes) -> Any:
+    def _decode_stored_value(self, stored: bytes) -> Any:
         """``stored`` begins with the number of its task: during a deploy, the tasks have different schemas."""
-        with self._reading():
-            return self._reading_of(int.from_bytes(stored[:4])).value(stored[4:])
+        with self._lock_for_reading():
+            return self._row_decoder_for_task(int.from_bytes(stored[:4])).decode_and_check_value(stored[4:])
 
     def _check_types(self) -> None:
         """Keys are checked before any look-up, because a changed key would only be missed."""
         for task in self._tasks:
-            if int(task) not in self._readings and self._store.page(task, b""):
-                self._reading_of(int(task))
+            if int(task) not in self._readings and self._store.read_page(task, b""):
+                self._row_decoder_for_task(int(task))
 
-    def _reading_of(self, task: int) -> Reading:
+    def _row_decoder_for_task(self, task: int) -> Reading:
         if task not in self._readings:
             schemas = Schemas(self._store, f"schemas {task}")
             reading = Reading(self._table, schemas, "make the view with the types that the processor has now")
-            reading.check_types(self._store.page(str(task), b""))
+            reading.check_types(self._store.read_page(str(task), b""))
             for key, _ in self._store.items(str(task)) if reading.has_other_keys else ():
                 reading.check_key(key)
             self._readings[task] = reading
         return self._readings[task]
 
-    def _follow_schemas(self, tasks: list[int]) -> None:
+    def _catch_up_schemas(self, tasks: list[int]) -> None:
         """Reads the checkpoints of these tasks to their ends, so that no row is shown before its schema is known."""
         if self._checkpoints is None or not tasks:
             return
         reader = self._schema_reader
         try:
             if not self._placed:
-                self._background.run(existing(self._cluster, self._checkpoints))
-            spans = self._background.run(reader.spans(TopicPartition(self._checkpoints, task) for task in tasks))
+                self._background.run(require_topic(self._cluster, self._checkpoints))
+            spans = self._background.run(
+                reader.fetch_offset_ranges(TopicPartition(self._checkpoints, task) for task in tasks)
+            )
             for tp in spans.keys() - self._placed:
-                self._background.loop.call_soon_threadsafe(reader.place, tp, spans[tp].start, spans[tp])
+                self._background.loop.call_soon_threadsafe(reader.assign_at_offset, tp, spans[tp].start, spans[tp])
                 self._placed.add(tp)
             behind, wait_s = list(spans), 0.0
             while behind and self._error is None:
                 news = self._background.run(reader.poll([[tp] for tp in behind], wait_s))
                 for tp in behind:
-                    if rows := rows_of(raw for raw in news[tp].records if raw.key != CHECKPOINT_KEY):
+                    if rows := latest_rows_by_key(raw for raw in news[tp].records if raw.key != CHECKPOINT_KEY):
                         with self._news:
                             self._store.write({f"schemas {tp.partition}": rows}, {})
                             self._readings.pop(tp.partition, None)
@@ -184,7 +186,7 @@ class View(Lookup[K, V]):
 
     def _check_tombstones(self, news: dict[TopicPartition, Fetched]) -> None:
         for tp, fetched in news.items() if self._watches else ():
-            if self._watches[tp].check_fetch(fetched, self._retention, wall_ms()):
+            if self._watches[tp].detect_missed_tombstone(fetched, self._retention, wall_ms()):
                 log.warning(
                     "%r may keep deleted keys: it was behind for longer than the delete.retention.ms of %s, and "
                     "compaction may have dropped tombstones. Close it, and make a new view",
@@ -192,21 +194,21 @@ class View(Lookup[K, V]):
                 )
                 self._watches = {}  # one warning is enough
                 return
-            self._watches[tp].note_processed(fetched.offset)
+            self._watches[tp].on_processed_up_to(fetched.offset)
 
-    def _follow(self) -> None:
+    def _follow_changelog(self) -> None:
         wanted = [[tp] for tp in self._partitions]
         try:
             while self._error is None:
                 wanted.append(wanted.pop(0))
                 news = self._background.run(self._reader.poll(wanted, WAIT_S))
                 self._check_tombstones(news)
-                self._follow_schemas([tp.partition for tp, fetched in news.items() if fetched.records])
+                self._catch_up_schemas([tp.partition for tp, fetched in news.items() if fetched.records])
                 with self._news:
                     self._lag = sum(fetched.lag for fetched in news.values())
                     for tp, fetched in news.items():
                         if fetched.offset > self._offsets[tp]:
-                            self._store.write({str(tp.partition): rows_of(fetched.records)}, {})
+                            self._store.write({str(tp.partition): latest_rows_by_key(fetched.records)}, {})
                             self._offsets[tp] = fetched.offset
                             self._news.notify_all()
         except LogeionError as error:
@@ -218,15 +220,15 @@ class View(Lookup[K, V]):
             self._news.notify_all()
 
     @contextlib.contextmanager
-    def _reading(self) -> Iterator[None]:
-        self._check()  # first: in a forked child the lock may never be released
+    def _lock_for_reading(self) -> Iterator[None]:
+        self._check_usable()  # first: in a forked child the lock may never be released
         with self._news:
-            self._check()
+            self._check_usable()
             yield
 
-    def _check(self) -> None:
-        if self._background.elsewhere:
-            raise of_the_parent()
+    def _check_usable(self) -> None:
+        if self._background.is_in_forked_child:
+            raise used_after_fork_error()
         if self._error is not None:
             raise self._error.with_traceback(None)
 

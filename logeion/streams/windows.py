@@ -13,7 +13,7 @@ from logeion.client.topics import Topic
 from logeion.wire.errors import ConfigError
 
 from .days import DAY_MS, Days
-from .draft import Draft, Record, Task, current
+from .draft import Draft, Record, Task, current_draft_and_rows
 from .state.rows import Rows
 from .tables import Due, State
 
@@ -23,7 +23,7 @@ START_HEADER, END_HEADER = "logeion.window.start", "logeion.window.end"
 LATE_HEADER = "logeion.late.timestamp"
 
 
-def check_span(name: str, span_ms: object, least_ms: int = 1) -> None:
+def check_duration(name: str, span_ms: object, least_ms: int = 1) -> None:
     """Raises ConfigError unless this is a number of milliseconds."""
     if type(span_ms) is not int or span_ms < least_ms:
         raise ConfigError(
@@ -49,8 +49,8 @@ class Tumbling(msgspec.Struct, frozen=True):
     """A time zone, such as "Europe/Berlin". Windows of whole days then go from midnight to midnight there."""
 
     def __post_init__(self) -> None:
-        check_span("size", self.size)
-        check_span("grace", self.grace, 0)
+        check_duration("size", self.size)
+        check_duration("grace", self.grace, 0)
         _check_zone(self.zone, self.size)
 
 
@@ -67,9 +67,9 @@ class Hopping(msgspec.Struct, frozen=True):
     """A time zone, such as "Europe/Berlin". Windows of whole days then go from midnight to midnight there."""
 
     def __post_init__(self) -> None:
-        check_span("every", self.every)
-        check_span("size", self.size, self.every)
-        check_span("grace", self.grace, 0)
+        check_duration("every", self.every)
+        check_duration("size", self.size, self.every)
+        check_duration("grace", self.grace, 0)
         _check_zone(self.zone, self.size, self.every)
 
 
@@ -82,8 +82,8 @@ class Session(msgspec.Struct, frozen=True):
     """How long a window accepts late records after its end, in milliseconds."""
 
     def __post_init__(self) -> None:
-        check_span("gap", self.gap)
-        check_span("grace", self.grace, 0)
+        check_duration("gap", self.gap)
+        check_duration("grace", self.grace, 0)
 
 
 class Window(msgspec.Struct, Generic[K, A], frozen=True):
@@ -124,36 +124,36 @@ class Windows(State[Any, Any], abc.ABC):
     def __repr__(self) -> str:
         return f"window {self.name!r}"
 
-    def _misfit(self, value: object, cause: Exception) -> str:
+    def _format_value_error(self, value: object, cause: Exception) -> str:
         advice = "the function must return the total" if value is None else "change start= or value=, such as to 0.0"
         return f"the total of {self!r} cannot be {value!r:.80} ({cause}): {advice}"
 
-    def take(self, record: Record[Any, Any], task: Task) -> None:
+    def on_record(self, record: Record[Any, Any], task: Task) -> None:
         """The handler of the input."""
-        draft, rows = current(self)
+        draft, rows = current_draft_and_rows(self)
         if draft.time_ms < 0:
             raise ValueError(f"the record has no timestamp: give {self!r} a function time=")
-        if not self._add(draft, rows, self.encoded_key(record.key), record.value):
+        if not self._add_to_windows(draft, rows, self.encoded_key(record.key), record.value):
             draft.late += 1
-            draft.late_by_idle |= draft.time.has_run_on
+            draft.late_by_idle |= draft.time.is_advanced_by_idle
             if (late := self._aggregation.late) is not None:
                 raw = draft.raw  # with its own timestamp, retention might delete the copy at once
                 headers = [*raw.headers, (LATE_HEADER, b"%d" % raw.timestamp)]
-                draft.send(late.name, raw.value, raw.key, headers, timestamp_ms=draft.wall_ms)
+                draft.add_output(late.name, raw.value, raw.key, headers, timestamp_ms=draft.wall_ms)
 
     @abc.abstractmethod
-    def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
+    def _add_to_windows(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
         """Adds a record's value to its open windows. Returns whether it has any."""
 
-    def _total(self, stored: bytes | None) -> Any:
+    def _decode_aggregate(self, stored: bytes | None) -> Any:
         return self.decoded(self._decode_value, self._start if stored is None else stored)
 
-    def _closed(self, key: bytes, start_ms: int, end_ms: int, total: bytes | None) -> Due:
-        window = Window(self.decoded(self.topic.decode_key, key), start_ms, end_ms, self._total(total))
-        return Due(functools.partial(self._emit, window), key, total)
+    def _make_emit_call(self, key: bytes, start_ms: int, end_ms: int, total: bytes | None) -> Due:
+        window = Window(self.decoded(self.topic.decode_key, key), start_ms, end_ms, self._decode_aggregate(total))
+        return Due(functools.partial(self._emit_window, window), key, total)
 
-    def _emit(self, window: Window[Any, Any], task: Task) -> None:
-        current(self)[0].time_ms = window.end_ms - 1
+    def _emit_window(self, window: Window[Any, Any], task: Task) -> None:
+        current_draft_and_rows(self)[0].time_ms = window.end_ms - 1
         to = self._aggregation.to
         if isinstance(to, Topic):
             headers = [(START_HEADER, b"%d" % window.start_ms), (END_HEADER, b"%d" % window.end_ms)]
@@ -172,7 +172,7 @@ class FixedWindows(Windows):
         self._open_ms = kind.size + kind.grace
         self._every_ms = kind.every if isinstance(kind, Hopping) else kind.size
 
-    def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
+    def _add_to_windows(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
         time_ms, add = draft.time_ms, self._aggregation.add
         emitted, is_added = draft.time.emitted[self.name], False
         age_ms = time_ms % self._every_ms  # how long before the record a window starts
@@ -180,26 +180,26 @@ class FixedWindows(Windows):
             start_ms = time_ms - age_ms
             if (due_ms := start_ms + self._open_ms) <= draft.time.now_ms:
                 break
-            if not (emitted.sealed and emitted.is_sealed(due_ms)):
+            if not (emitted.sealed and emitted.may_have_been_emitted(due_ms)):
                 row_key, is_added = start_ms.to_bytes(8) + key, True
-                total = add(self._total(rows.get(row_key)[0]), value)
-                draft.put(rows, row_key, self.encoded_value(total), due_ms)
+                total = add(self._decode_aggregate(rows.get(row_key)[0]), value)
+                draft.put_row(rows, row_key, self.encoded_value(total), due_ms)
             age_ms += self._every_ms
         return is_added
 
     def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due:
         """Deletes a window. Returns the call that emits it."""
-        start_ms, end_ms = self._span(int.from_bytes(key[:8], signed=True))
-        emit = self._closed(key[8:], start_ms, end_ms, rows.get(key)[0])
-        draft.time.emitted[self.name].add(end_ms + self.delay_ms, end_ms + self.delay_ms)
-        draft.put(rows, key, None)
+        start_ms, end_ms = self._window_bounds(int.from_bytes(key[:8], signed=True))
+        emit = self._make_emit_call(key[8:], start_ms, end_ms, rows.get(key)[0])
+        draft.time.emitted[self.name].add_window(end_ms + self.delay_ms, end_ms + self.delay_ms)
+        draft.put_row(rows, key, None)
         return emit
 
     def parts(self, key: bytes, value: bytes) -> tuple[bytes, list[bytes]]:
         """See ``State.parts``."""
         return key[8:], [value]
 
-    def _span(self, start: int) -> tuple[int, int]:
+    def _window_bounds(self, start: int) -> tuple[int, int]:
         return start, start + self._size_ms
 
 
@@ -212,18 +212,20 @@ class DailyWindows(FixedWindows):
         self._days = Days(kind.zone)
         self._size, self._every = self._size_ms // DAY_MS, self._every_ms // DAY_MS
 
-    def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
-        day = self._days.of(draft.time_ms)
+    def _add_to_windows(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
+        day = self._days.day_number_of(draft.time_ms)
         first, is_added = day - day % self._every, False
-        while first + self._size > day and (due_ms := self._span(first)[1] + self.delay_ms) > draft.time.now_ms:
-            if not draft.time.emitted[self.name].is_sealed(due_ms):
+        while (
+            first + self._size > day and (due_ms := self._window_bounds(first)[1] + self.delay_ms) > draft.time.now_ms
+        ):
+            if not draft.time.emitted[self.name].may_have_been_emitted(due_ms):
                 row_key, is_added = first.to_bytes(8, signed=True) + key, True
-                total = self._aggregation.add(self._total(rows.get(row_key)[0]), value)
-                draft.put(rows, row_key, self.encoded_value(total), due_ms)
+                total = self._aggregation.add(self._decode_aggregate(rows.get(row_key)[0]), value)
+                draft.put_row(rows, row_key, self.encoded_value(total), due_ms)
             first -= self._every
         return is_added
 
-    def _span(self, start: int) -> tuple[int, int]:
+    def _window_bounds(self, start: int) -> tuple[int, int]:
         return self._days.start_ms(start), self._days.start_ms(start + self._size)
 
 
@@ -242,39 +244,41 @@ class SessionWindows(Windows):
         self._merge = aggregation.merge
         self._gap_ms = kind.gap
 
-    def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
-        time_ms, sessions = draft.time_ms, self._sessions(rows, key)
+    def _add_to_windows(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
+        time_ms, sessions = draft.time_ms, self._load_sessions(rows, key)
         joined = [kept for kept in sessions if kept[0] - self._gap_ms <= time_ms < kept[1] + self._gap_ms]
         start_ms, end_ms = time_ms, time_ms + 1
         if joined:
             start_ms, end_ms = min(start_ms, joined[0][0]), max(end_ms, joined[-1][1])
-        elif draft.time.emitted[self.name].is_sealed(time_ms):
+        elif draft.time.emitted[self.name].may_have_been_emitted(time_ms):
             return False
         if end_ms + self.delay_ms <= draft.time.now_ms:
             return False
-        total = functools.reduce(self._merge, [self._total(kept[2]) for kept in joined] or [self._total(None)])
+        total = functools.reduce(
+            self._merge, [self._decode_aggregate(kept[2]) for kept in joined] or [self._decode_aggregate(None)]
+        )
         session = start_ms, end_ms, self.encoded_value(self._aggregation.add(total, value))
-        self._keep(draft, rows, key, sorted([session, *(kept for kept in sessions if kept not in joined)]))
+        self._store_sessions(draft, rows, key, sorted([session, *(kept for kept in sessions if kept not in joined)]))
         return True
 
     def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due:
         """Deletes the key's first session. Returns the call that emits it."""
-        first, *later = self._sessions(rows, key)
-        emit = self._closed(key, *first)
-        draft.time.emitted[self.name].add(first[0], first[1] - 1)
-        self._keep(draft, rows, key, later)
+        first, *later = self._load_sessions(rows, key)
+        emit = self._make_emit_call(key, *first)
+        draft.time.emitted[self.name].add_window(first[0], first[1] - 1)
+        self._store_sessions(draft, rows, key, later)
         return emit
 
     def parts(self, key: bytes, value: bytes) -> tuple[bytes, list[bytes]]:
         """See ``State.parts``."""
         return key, [total for _, _, total in self.decoded(_decode_sessions, value)]
 
-    def _sessions(self, rows: Rows, key: bytes) -> Sessions:
+    def _load_sessions(self, rows: Rows, key: bytes) -> Sessions:
         stored = rows.get(key)[0]
         return [] if stored is None else self.decoded(_decode_sessions, stored)
 
-    def _keep(self, draft: Draft, rows: Rows, key: bytes, sessions: Sessions) -> None:
+    def _store_sessions(self, draft: Draft, rows: Rows, key: bytes, sessions: Sessions) -> None:
         if sessions:
-            draft.put(rows, key, msgspec.msgpack.encode(sessions), sessions[0][1] + self.delay_ms)
+            draft.put_row(rows, key, msgspec.msgpack.encode(sessions), sessions[0][1] + self.delay_ms)
         else:
-            draft.put(rows, key, None)
+            draft.put_row(rows, key, None)

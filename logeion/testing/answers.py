@@ -12,7 +12,7 @@ from logeion.wire.apis import APIS, AlterUserScramCredentialsRequest
 from logeion.wire.codec import RequestHeader, decode_request, decode_response, encode_response
 from logeion.wire.fields import Struct
 
-from .transaction_answers import transaction_refusal
+from .transaction_answers import transaction_error_response
 
 PRODUCE, FETCH, METADATA, OFFSET_FETCH, FIND_COORDINATOR, DESCRIBE_LOG_DIRS = 0, 1, 3, 9, 10, 35
 ALTER_REPLICA_LOG_DIRS, LIST_REASSIGNMENTS = 34, 46
@@ -54,23 +54,23 @@ WHOLE = (OFFSET_FETCH, FIND_COORDINATOR, LIST_REASSIGNMENTS)
 SESSION_ERRORS = (70, 71, 106)
 
 
-def refusal(header: RequestHeader, frame: bytes, code: int) -> bytes | None:
+def encode_error_response(header: RequestHeader, frame: bytes, code: int) -> bytes | None:
     """The frame that answers this request with the error, including the frame's length.
 
     None if the answer would have no field for the error: a fetch of no partitions, for example. For Metadata use
-    ``refused_metadata``. Raises WireError.
+    ``inject_metadata_error``. Raises WireError.
     """
     request = decode_request(header, frame)
-    answer = _answer(header, request, code)
+    answer = _build_error_response(header, request, code)
     return None if answer is None else b"".join(map(bytes, encode_response(header, answer)))  # type: ignore[arg-type]
 
 
-def takes_no_answer(header: RequestHeader, frame: bytes) -> bool:
+def expects_no_response(header: RequestHeader, frame: bytes) -> bool:
     """Whether the client expects no answer to this request: only Produce with acks=0. Raises WireError."""
     return header.api_key == PRODUCE and getattr(decode_request(header, frame), "acks", -1) == 0
 
 
-def refused_metadata(header: RequestHeader, frame: bytes, code: int) -> bytes:
+def inject_metadata_error(header: RequestHeader, frame: bytes, code: int) -> bytes:
     """The broker's answer to Metadata, changed to have the error for every topic.
 
     ``frame`` comes without its length; the result includes its own. The answer keeps the real brokers, because a client
@@ -82,11 +82,11 @@ def refused_metadata(header: RequestHeader, frame: bytes, code: int) -> bytes:
     return b"".join(map(bytes, encode_response(header, answer)))  # type: ignore[arg-type]
 
 
-def _answer(header: RequestHeader, request: Struct, code: int) -> Struct | None:
+def _build_error_response(header: RequestHeader, request: Struct, code: int) -> Struct | None:
     api = APIS[header.api_key]
-    if (own := transaction_refusal(request, code)) is not None:
+    if (own := transaction_error_response(request, code)) is not None:
         return own
-    values: dict[str, Any] = _identity(request, api.response)
+    values: dict[str, Any] = _identifying_fields(request, api.response)
     named = False
     if api.key != DESCRIBE_LOG_DIRS and not (api.key == FETCH and code in SESSION_ERRORS):
         lists = [name for name in ASKED if name in request.__struct_fields__]
@@ -106,7 +106,9 @@ def _answer(header: RequestHeader, request: Struct, code: int) -> Struct | None:
         if asked is not None and targets:
             same = [name for name in lists if getattr(request, name) is asked and name in targets]
             target = (same or targets)[0]
-            values[target] = [_entry(item, _element(api.response, target), code) for item in asked]
+            values[target] = [
+                _build_error_entry(item, _list_element_type(api.response, target), code) for item in asked
+            ]
             named = True
     if "error_code" in api.response.__struct_fields__ and (not named or api.key in WHOLE):
         values["error_code"] = code
@@ -114,14 +116,14 @@ def _answer(header: RequestHeader, request: Struct, code: int) -> Struct | None:
         values |= _NOBODY
     if api.key == DESCRIBE_LOG_DIRS:
         # Early versions have an error code only for each directory.
-        values["results"] = [_element(api.response, "results")(error_code=code)]
+        values["results"] = [_list_element_type(api.response, "results")(error_code=code)]
     return api.response(**values)
 
 
 _NOBODY = {"node_id": -1, "host": "", "port": -1}
 
 
-def _entry(asked: object, kind: type[Struct], code: int) -> Struct:
+def _build_error_entry(asked: object, kind: type[Struct], code: int) -> Struct:
     """One entry of the answer, with its partitions if it has any. The lowest level gets the error code."""
     fields = kind.__struct_fields__
     values: dict[str, Any] = {}
@@ -131,11 +133,11 @@ def _entry(asked: object, kind: type[Struct], code: int) -> Struct:
         values[next(name for name in NUMBERS if name in fields)] = asked
     else:
         assert isinstance(asked, Struct)
-        values = _identity(asked, kind)
+        values = _identifying_fields(asked, kind)
         parts = next((found for name in ASKED_PARTS if (found := getattr(asked, name, None))), None)
         below = next((name for name in ANSWERED_PARTS if name in fields), None)
         if parts and below and not isinstance(parts, int):
-            values[below] = [_entry(part, _element(kind, below), code) for part in parts]
+            values[below] = [_build_error_entry(part, _list_element_type(kind, below), code) for part in parts]
     if "error_code" in fields:
         parted = any(values.get(name) for name in ANSWERED_PARTS)
         values["error_code"] = 0 if parted else code
@@ -149,7 +151,7 @@ def _entry(asked: object, kind: type[Struct], code: int) -> Struct:
     return kind(**values)
 
 
-def _identity(asked: Struct, kind: type[Struct]) -> dict[str, Any]:
+def _identifying_fields(asked: Struct, kind: type[Struct]) -> dict[str, Any]:
     fields = kind.__struct_fields__
     found = {name: getattr(asked, name) for name in NAMES if name in fields and name in asked.__struct_fields__}
     if "topic_name" in fields and "name" in asked.__struct_fields__:
@@ -161,18 +163,18 @@ def _identity(asked: Struct, kind: type[Struct]) -> dict[str, Any]:
 
 
 @cache
-def _element(kind: type[Struct], field: str) -> type[Struct]:
+def _list_element_type(kind: type[Struct], field: str) -> type[Struct]:
     """The class of a list field's elements."""
-    found = _struct_in(typing.get_type_hints(kind)[field])
+    found = _find_struct_type(typing.get_type_hints(kind)[field])
     assert found is not None, f"{kind.__name__}.{field} is not a list of messages"
     return found
 
 
-def _struct_in(hint: Any) -> type[Struct] | None:
+def _find_struct_type(hint: Any) -> type[Struct] | None:
     if isinstance(hint, type) and issubclass(hint, msgspec.Struct):
         return typing.cast("type[Struct]", hint)
     for part in typing.get_args(hint):
-        found = _struct_in(part)
+        found = _find_struct_type(part)
         if found is not None:
             return found
     return None

@@ -12,31 +12,31 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar, cast
 
-from logeion.actors.kinds import EACH_NODE, ROOT, WHILE_NEEDED, placed
+from logeion.actors.kinds import EACH_NODE, ROOT, WHILE_NEEDED, kinds_with_placement
 from logeion.actors.runtime import signals
 from logeion.actors.settings.config import OF_EACH_NODE
 from logeion.client import clock
 from logeion.client.admin.admin import Configs
 from logeion.client.arguments import checks_arguments
-from logeion.client.blocking.background import background
+from logeion.client.blocking.background import get_background_loop
 from logeion.client.errors import ClientError
 from logeion.client.net.addresses import parse_bootstrap
 from logeion.client.net.connection import Connection
 from logeion.client.net.metadata import Metadata, PartitionInfo
 from logeion.client.topics import TopicName, name_of
 from logeion.console.steering import LASTING, HostVerb, NetworkVerb, Order
-from logeion.host import descendants, living
-from logeion.testing.inject import SHARED, How, inject_actor_fault, steer
+from logeion.host import descendants, running_pids
+from logeion.testing.inject import SHARED, How, inject_actor_fault, send_chaos_command
 from logeion.wire.apis import MetadataRequest, MetadataResponse
 from logeion.wire.errors import KafkaError
 
 from .kafka import CLIENT_ID
-from .running import BrokerError, Running, actors_at, temporary_folder
+from .running import BrokerError, Running, fetch_actors, temporary_folder
 
 NODES = 3
 METADATA = 3
 # The kinds of actors that every node has, whatever topics and groups exist.
-OF_A_NODE = placed(ROOT, EACH_NODE, WHILE_NEEDED)
+OF_A_NODE = kinds_with_placement(ROOT, EACH_NODE, WHILE_NEEDED)
 WITHIN_S = 10.0
 HEALTHY_S = 30.0
 # How long to wait for one node's answer. A node that was paused never answers.
@@ -71,7 +71,7 @@ class Cluster(Running):
         super().__init__(folder, settings)
         self.count = nodes
         for setting in OF_EACH_NODE if nodes > 1 else ():
-            self._ignore(setting, "the cluster chooses it for each node")
+            self._ignore_setting(setting, "the cluster chooses it for each node")
         self._killed: set[int] = set()
         self._paused: dict[int, int] = {}  # pid -> node
         self._held: list[Actor] = []
@@ -89,7 +89,7 @@ class Cluster(Running):
 
     def stop(self) -> None:
         """Shuts the cluster down; kills it if that takes 5 s. Returns when all its processes have ended."""
-        self._continue(None)
+        self._resume_paused(None)
         super().stop()
 
     # Nodes, actors and leaders
@@ -101,7 +101,7 @@ class Cluster(Running):
 
     def address(self, node: int) -> str:
         """``host:port`` where clients reach this node."""
-        return str(self._node(node)["listeners"][0])
+        return str(self._node_details(node)["listeners"][0])
 
     def actors(self) -> list[dict[str, Any]]:
         """The actors of all running nodes, as the admin HTTP API lists them: node, id, kind, pid, state, restarts, …
@@ -109,11 +109,13 @@ class Cluster(Running):
         A node that does not answer has one row, with the error in place of an id.
         """
         found: list[dict[str, Any]] = []
-        for node in self._running():
+        for node in self._running_nodes():
             try:
                 found += [
                     {"node": node, **actor}
-                    for actor in actors_at(str(self._node(node)["admin"][0]), WITHIN_S, self._node(node)["token_file"])
+                    for actor in fetch_actors(
+                        str(self._node_details(node)["admin"][0]), WITHIN_S, self._node_details(node)["token_file"]
+                    )
                 ]
             except OSError as error:
                 found.append({"node": node, "id": f"(the actors are not available: {error})"})
@@ -127,19 +129,21 @@ class Cluster(Running):
         controller that leads the cluster. Waits for the actor; raises AssertionError after ``timeout_s``.
         """
 
-        def found() -> Actor | None:
-            at = self._controller() if name == "controller" and node is None else node
+        def find_actor() -> Actor | None:
+            at = self._find_controller_node() if name == "controller" and node is None else node
             if name == "controller" and at is None:
                 return None
             rows = [row for row in self.actors() if at in (None, row["node"]) and row.get("pid")]
-            alive = living({int(row["pid"]) for row in rows})
+            alive = running_pids({int(row["pid"]) for row in rows})
             rows = [row for row in rows if int(row["pid"]) in alive]  # a node may still list a dead process
-            for row in [*(row for row in rows if row["id"] == name), *_called(rows, name)]:
+            for row in [*(row for row in rows if row["id"] == name), *_actors_matching_name(rows, name)]:
                 return Actor(int(row["node"]), str(row["id"]), int(row["pid"]))
             return None
 
         where = "" if node is None else f" at node {node}"
-        return _until(found, timeout_s, lambda: f"an actor {name!r}{where}; there are: {self._shown_actors()}")
+        return _poll_until(
+            find_actor, timeout_s, lambda: f"an actor {name!r}{where}; there are: {self._format_actor_ids()}"
+        )
 
     @checks_arguments
     def leader(self, topic: TopicName, partition: int = 0, *, timeout_s: float = WITHIN_S) -> int:
@@ -149,16 +153,20 @@ class Cluster(Running):
         """
         topic = name_of(topic)
 
-        def led() -> int | None:
-            found = self._partition(topic, partition)
-            return found.leader if found is not None and found.leader in self._running() else None
+        def running_leader() -> int | None:
+            found = self._newest_partition_info(topic, partition)
+            return found.leader if found is not None and found.leader in self._running_nodes() else None
 
-        return _until(led, timeout_s, lambda: f"a leader of {topic}[{partition}]; {self._partition(topic, partition)}")
+        return _poll_until(
+            running_leader,
+            timeout_s,
+            lambda: f"a leader of {topic}[{partition}]; {self._newest_partition_info(topic, partition)}",
+        )
 
     @checks_arguments
     def isr(self, topic: TopicName, partition: int = 0) -> set[int]:
         """The nodes in the partition's ISR now; empty if no node answers or knows the partition."""
-        found = self._partition(name_of(topic), partition)
+        found = self._newest_partition_info(name_of(topic), partition)
         return set() if found is None else set(found.in_sync)
 
     # Faults
@@ -170,18 +178,18 @@ class Cluster(Running):
         """
         self._touched = True
         if isinstance(target, Actor):
-            if self._inject_into(target, "kill"):
+            if self._inject_actor_fault(target, "kill"):
                 return
-            signals.send([target.pid], signal.SIGKILL)
-            _until(lambda: not living([target.pid]), WITHIN_S, lambda: f"the end of {target}")
+            signals.send_signal([target.pid], signal.SIGKILL)
+            _poll_until(lambda: not running_pids([target.pid]), WITHIN_S, lambda: f"the end of {target}")
             return
-        command = int(self._node(target)["pid"])
+        command = int(self._node_details(target)["pid"])
         tree = descendants([command])
         for pid in tree:
             self._paused.pop(pid, None)
-        signals.send(tree, signal.SIGKILL)
+        signals.send_signal(tree, signal.SIGKILL)
         self._killed.add(target)
-        _until(lambda: not living(tree), WITHIN_S, lambda: f"the end of node {target}")
+        _poll_until(lambda: not running_pids(tree), WITHIN_S, lambda: f"the end of node {target}")
 
     def pause(self, target: int | Actor) -> None:
         """Suspends a node or one actor with SIGSTOP until ``resume``. Its connections stay open.
@@ -190,30 +198,36 @@ class Cluster(Running):
         """
         self._touched = True
         if isinstance(target, Actor):
-            if self._inject_into(target, "pause"):
+            if self._inject_actor_fault(target, "pause"):
                 self._held.append(target)
             else:
-                signals.send([target.pid], signal.SIGSTOP)
+                signals.send_signal([target.pid], signal.SIGSTOP)
                 self._paused[target.pid] = target.node
             return
-        self._paused |= dict.fromkeys(signals.freeze(int(self._node(target)["pid"])), target)
+        self._paused |= dict.fromkeys(signals.freeze_process_tree(int(self._node_details(target)["pid"])), target)
 
     def crash(self, target: Actor) -> None:
         """Raises an exception in the actor, as a defect would. Its node starts the actor again."""
-        self._steer(Order(verb="crash", targets=[_name(target)]))
+        self._send_chaos_command(Order(verb="crash", targets=[_format_target(target)]))
 
     def disconnect(self, target: int | Actor) -> None:
         """Closes the connections of a node or an actor, once. A node or a gateway also loses those of its clients."""
-        self._steer(Order(verb="disconnect", targets=[_name(target)]))
+        self._send_chaos_command(Order(verb="disconnect", targets=[_format_target(target)]))
 
     def delay(self, target: int | Actor, seconds: float) -> None:
         """Delays messages to the target by ``seconds``, until ``heal``. For a node: the messages of other nodes."""
-        self._steer(Order(verb="delay", targets=[_name(target)], delay_ms=round(seconds * 1000), seconds=LASTING_S))
+        self._send_chaos_command(
+            Order(verb="delay", targets=[_format_target(target)], delay_ms=round(seconds * 1000), seconds=LASTING_S)
+        )
 
     def partition(self, target: int | Actor, *more: int | Actor) -> None:
         """Cuts these nodes or actors off from the other nodes, until ``heal``. Clients still reach all nodes."""
-        self._steer(
-            Order(verb="partition", targets=[_name(each_target) for each_target in (target, *more)], seconds=LASTING_S)
+        self._send_chaos_command(
+            Order(
+                verb="partition",
+                targets=[_format_target(each_target) for each_target in (target, *more)],
+                seconds=LASTING_S,
+            )
         )
 
     def inject(self, fault: HostVerb | NetworkVerb, node: int, *more: int, **amounts: Any) -> None:
@@ -222,7 +236,7 @@ class Cluster(Running):
         ``fault`` is a verb of ``logeion chaos``, such as "disk-full". ``amounts`` are ``delay_ms``, ``jump_ms``,
         ``factor``, ``percent`` and ``seconds``. Raises AssertionError if the last copy of a partition is in danger.
         """
-        self._steer(
+        self._send_chaos_command(
             Order(verb=fault, targets=[str(number) for number in (node, *more)], **{"seconds": LASTING_S, **amounts})
         )
 
@@ -234,11 +248,11 @@ class Cluster(Running):
 
         Raises AssertionError if no other replica has a sound copy.
         """
-        self._steer(Order(verb="flip", targets=[_name(target)]))
+        self._send_chaos_command(Order(verb="flip", targets=[_format_target(target)]))
 
     def resume(self, target: int | Actor | None = None) -> None:
         """Continues a paused node or actor; without ``target``, all of them."""
-        self._continue(target)
+        self._resume_paused(target)
 
     def restart(self, node: int, *more: int, timeout_s: float = HEALTHY_S) -> None:
         """Starts a node that was killed. A running node is first shut down. Returns when the node serves clients.
@@ -247,31 +261,39 @@ class Cluster(Running):
         call, which starts them together. Raises AssertionError after ``timeout_s``.
         """
         self._touched = True
-        before = {number: int(self._node(number)["pid"]) for number in (node, *more)}
+        before = {number: int(self._node_details(number)["pid"]) for number in (node, *more)}
         for number, pid in before.items():
-            self._continue(number)
-            # A single node gets its signal from ``_begin_again``. A second one would kill it.
+            self._resume_paused(number)
+            # A single node gets its signal from ``_restart_single_node``. A second one would kill it.
             if number not in self._killed and self.count > 1:
                 os.kill(pid, signal.SIGTERM)
         if self.count == 1:
-            self._begin_again(timeout_s)
+            self._restart_single_node(timeout_s)
             return
         for number, pid in before.items():
             # The parent process starts a node again only after it has collected the old process.
-            _until(lambda pid=pid: not _exists(pid), timeout_s, lambda number=number: f"the end of node {number}")  # type: ignore[misc]
+            _poll_until(
+                lambda pid=pid: not _process_exists(pid),  # type: ignore[misc]
+                timeout_s,
+                lambda number=number: f"the end of node {number}",  # type: ignore[misc]
+            )
             os.write(self._tie, bytes([number]))
 
-        def away() -> list[int]:
-            self.details = self._launcher.read_details()
-            return [number for number, pid in before.items() if int(self._node(number)["pid"]) == pid]
+        def nodes_not_restarted() -> list[int]:
+            self.details = self._launcher.read_node_details()
+            return [number for number, pid in before.items() if int(self._node_details(number)["pid"]) == pid]
 
-        _until(lambda: not away(), timeout_s, lambda: f"nodes {away()} to start again; the log:\n{self.log_text()}")
+        _poll_until(
+            lambda: not nodes_not_restarted(),
+            timeout_s,
+            lambda: f"nodes {nodes_not_restarted()} to start again; the log:\n{self.log_text()}",
+        )
         self._killed -= before.keys()
 
-    def _begin_again(self, timeout_s: float) -> None:
+    def _restart_single_node(self, timeout_s: float) -> None:
         """Restarts a cluster of one node, which is the ``logeion up`` process itself, on the same ports."""
-        ports = [str(self._node(1)[kind][0]).rpartition(":")[2] for kind in ("listeners", "admin")]
-        self._end_up()
+        ports = [str(self._node_details(1)[kind][0]).rpartition(":")[2] for kind in ("listeners", "admin")]
+        self._stop_broker_process()
         self._launch("--port", ports[0], "--admin-port", ports[1])
         try:
             self._await_ready(timeout_s)
@@ -284,7 +306,11 @@ class Cluster(Running):
 
         Raises AssertionError, which says what is missing, after ``timeout`` seconds.
         """
-        _until(lambda: not self._missing(), timeout, lambda: "a healthy cluster: " + "; ".join(self._missing()))
+        _poll_until(
+            lambda: not self._health_problems(),
+            timeout,
+            lambda: "a healthy cluster: " + "; ".join(self._health_problems()),
+        )
 
     def heal(self) -> None:
         """Ends the test's faults, starts the nodes that it killed, and waits until the cluster is healthy.
@@ -293,9 +319,9 @@ class Cluster(Running):
         """
         if not self._touched:
             return
-        self._continue(None)
-        if self._faults_last and self._running():
-            self._steer(Order(verb="heal"))
+        self._resume_paused(None)
+        if self._faults_last and self._running_nodes():
+            self._send_chaos_command(Order(verb="heal"))
         if self._killed:
             self.restart(*sorted(self._killed))
         self.wait_healthy()
@@ -314,97 +340,99 @@ class Cluster(Running):
         made = super().topic(partitions, configs=configs, name=name, replication_factor=replication_factor)
         missing: list[int] = []
 
-        def usable(seen: Metadata | None) -> bool:
+        def topic_has_leaders(seen: Metadata | None) -> bool:
             return (
                 seen is not None
                 and made in seen.topics
                 and all(partition.leader >= 0 for partition in seen.topics[made].partitions)
             )
 
-        def known() -> bool:
-            missing[:] = [node for node, seen in self._views().items() if not usable(seen)]
+        def all_nodes_know_topic() -> bool:
+            missing[:] = [node for node, seen in self._fetch_metadata_by_node().items() if not topic_has_leaders(seen)]
             return not missing
 
-        _until(known, WITHIN_S, lambda: f"nodes {missing} to see topic {made!r}")
+        _poll_until(all_nodes_know_topic, WITHIN_S, lambda: f"nodes {missing} to see topic {made!r}")
         return made
 
     # Internals
 
-    def _node(self, node: int) -> dict[str, Any]:
+    def _node_details(self, node: int) -> dict[str, Any]:
         for each in self.details.get("nodes", ()):
             if each["node"] == node:
                 return cast(dict[str, Any], each)
         raise ValueError(f"there is no node {node}: the nodes are numbered from 1 to {self.count}")
 
-    def _running(self) -> list[int]:
+    def _running_nodes(self) -> list[int]:
         """The nodes that were neither killed nor paused. Single actors of them may be paused."""
-        paused = {node for pid, node in self._paused.items() if pid == int(self._node(node)["pid"])}
+        paused = {node for pid, node in self._paused.items() if pid == int(self._node_details(node)["pid"])}
         return [node for node in self.nodes if node not in self._killed and node not in paused]
 
-    def _steer(self, order: Order) -> None:
+    def _send_chaos_command(self, order: Order) -> None:
         self._touched = True
-        if not self._running():
+        if not self._running_nodes():
             raise AssertionError(f"cannot {order.verb}: no node runs")
-        if refusal := steer(self._data(self._running()[0]), order, HEALTHY_S):
+        if refusal := send_chaos_command(self._data_directory(self._running_nodes()[0]), order, HEALTHY_S):
             raise AssertionError(refusal)
         self._faults_last = order.verb in LASTING or (self._faults_last and order.verb != "heal")
 
-    def _inject_into(self, target: Actor, how: How) -> bool:
+    def _inject_actor_fault(self, target: Actor, how: How) -> bool:
         """Have its node do this to one actor. Returns False for an actor that is a process, and gets a signal."""
         if target.id.partition("/")[0] not in SHARED:
             return False
-        refusal = inject_actor_fault(self._data(target.node), target.id, how, WITHIN_S)
+        refusal = inject_actor_fault(self._data_directory(target.node), target.id, how, WITHIN_S)
         if refusal and how != "resume":  # the node may be gone by then, and the actor with it
             raise AssertionError(f"{target}: {refusal}")
         return True
 
-    def _data(self, node: int) -> Path:
+    def _data_directory(self, node: int) -> Path:
         """The data directory of a node."""
         data = self.folder / "data"
         return data / f"node-{node}" if self.count > 1 else data
 
-    def _continue(self, target: int | Actor | None) -> None:
+    def _resume_paused(self, target: int | Actor | None) -> None:
         for actor in [hold for hold in self._held if target is None or target in (hold, hold.node)]:
             self._held.remove(actor)
-            self._inject_into(actor, "resume")
+            self._inject_actor_fault(actor, "resume")
         for pid, node in list(self._paused.items()):
             if target is None or (target.pid == pid if isinstance(target, Actor) else target == node):
                 del self._paused[pid]
-                signals.send([pid], signal.SIGCONT)
+                signals.send_signal([pid], signal.SIGCONT)
 
-    def _views(self) -> dict[int, Metadata | None]:
+    def _fetch_metadata_by_node(self) -> dict[int, Metadata | None]:
         """The metadata that each running node returns; None for a node that does not answer in time."""
-        nodes = self._running()
+        nodes = self._running_nodes()
 
-        async def all_of_them() -> list[Metadata | None]:
-            return await asyncio.gather(*(_view(self.address(node)) for node in nodes))
+        async def fetch_all_metadata() -> list[Metadata | None]:
+            return await asyncio.gather(*(_fetch_metadata(self.address(node)) for node in nodes))
 
-        return dict(zip(nodes, background().run(all_of_them(), 2 * ASK_S + 5.0), strict=True))
+        return dict(zip(nodes, get_background_loop().run(fetch_all_metadata(), 2 * ASK_S + 5.0), strict=True))
 
-    def _controller(self) -> int | None:
+    def _find_controller_node(self) -> int | None:
         """The node of the leading controller, according to most of the running nodes."""
-        controllers = Counter(seen.controller_id for seen in self._views().values() if seen is not None)
-        running = self._running()
+        controllers = Counter(
+            seen.controller_id for seen in self._fetch_metadata_by_node().values() if seen is not None
+        )
+        running = self._running_nodes()
         return next((node for node, _ in controllers.most_common() if node in running), None)
 
-    def _shown_actors(self) -> str:
+    def _format_actor_ids(self) -> str:
         return ", ".join(str(row["id"]) for row in self.actors())
 
-    def _partition(self, topic: str, partition: int) -> PartitionInfo | None:
+    def _newest_partition_info(self, topic: str, partition: int) -> PartitionInfo | None:
         """The partition's metadata from the node that knows the highest leader epoch."""
         found = [
             listed
-            for seen in self._views().values()
+            for seen in self._fetch_metadata_by_node().values()
             if seen is not None and topic in seen.topics
             for listed in seen.topics[topic].partitions
             if listed.index == partition
         ]
         return max(found, key=lambda row: row.epoch, default=None)
 
-    def _missing(self) -> list[str]:
+    def _health_problems(self) -> list[str]:
         found = [f"node {node} was killed" for node in sorted(self._killed)]
         found += [f"node {node} or one of its actors is paused" for node in sorted(set(self._paused.values()))]
-        views = self._views()
+        views = self._fetch_metadata_by_node()
         for node, seen in views.items():
             if seen is None:
                 found.append(f"node {node} does not answer")
@@ -422,11 +450,11 @@ class Cluster(Running):
         return found
 
 
-def _name(target: int | Actor) -> str:
+def _format_target(target: int | Actor) -> str:
     return f"{target.id}@{target.node}" if isinstance(target, Actor) else str(target)
 
 
-def _called(rows: list[dict[str, Any]], name: str) -> list[dict[str, Any]]:
+def _actors_matching_name(rows: list[dict[str, Any]], name: str) -> list[dict[str, Any]]:
     """The actors that ``name`` means if it is not an id: a kind ("node"), or a kind and its index in the node."""
     kind, slash, number = name.partition("/")
     found = [row for row in rows if row.get("kind") == kind in OF_A_NODE]
@@ -439,7 +467,7 @@ def _called(rows: list[dict[str, Any]], name: str) -> list[dict[str, Any]]:
     return [some[at] for some in by_node.values() if 0 <= at < len(some)]
 
 
-async def _view(address: str) -> Metadata | None:
+async def _fetch_metadata(address: str) -> Metadata | None:
     seen = Metadata()
     (where,) = parse_bootstrap(address)
     try:
@@ -453,11 +481,11 @@ async def _view(address: str) -> Metadata | None:
                 connection.close()
     except (ClientError, KafkaError, TimeoutError):
         return None
-    seen.apply(cast(MetadataResponse, answer), everything=True)
+    seen.apply_response(cast(MetadataResponse, answer), everything=True)
     return seen
 
 
-def _until(attempt: Callable[[], T | None], timeout_s: float, wanted: Callable[[], str]) -> T:
+def _poll_until(attempt: Callable[[], T | None], timeout_s: float, wanted: Callable[[], str]) -> T:
     deadline = clock.now() + timeout_s
     while not (found := attempt()):
         if clock.now() > deadline:
@@ -466,7 +494,7 @@ def _until(attempt: Callable[[], T | None], timeout_s: float, wanted: Callable[[
     return found
 
 
-def _exists(pid: int) -> bool:
+def _process_exists(pid: int) -> bool:
     """Whether the process runs, or has ended and its parent has not collected it."""
     try:
         os.kill(pid, 0)

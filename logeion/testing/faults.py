@@ -27,7 +27,7 @@ class Control:
         # Forked children share the socket. A lock on this file lets one process at a time use it.
         self._turn = tempfile.TemporaryFile()  # noqa: SIM115
 
-    def tell(self, **order: Any) -> dict[str, Any]:
+    def send_command(self, **order: Any) -> dict[str, Any]:
         """Sends an order; returns the answer once the proxy has carried it out. Raises OSError if the proxy ended."""
         if self._turn.closed:
             raise ConnectionResetError("the broker has been stopped")
@@ -62,7 +62,7 @@ class Fault:
 
     def times(self, count: int) -> Fault:
         """Limits the fault to the first ``count`` requests since it was set."""
-        self._control.tell(do="limit", id=self.number, times=count)
+        self._control.send_command(do="limit", id=self.number, times=count)
         return self
 
     def once(self) -> Fault:
@@ -72,7 +72,7 @@ class Fault:
     @property
     def hits(self) -> int:
         """How many requests the fault has affected so far."""
-        return int(self._control.tell(do="hits", id=self.number)["hits"])
+        return int(self._control.send_command(do="hits", id=self.number)["hits"])
 
 
 class Faults:
@@ -94,11 +94,11 @@ class Faults:
         because clients need the real brokers; its answer has the error for each topic. Raises ValueError for a name
         that is not in the protocol.
         """
-        return self._add("error", api, code=_code(code))
+        return self._add_fault("error", api, code=_resolve_error_code(code))
 
     def delay(self, api: str, seconds: float) -> Fault:
         """Delays the request, and with it all later requests on the same connection, before the broker gets it."""
-        return self._add("delay", api, seconds=seconds)
+        return self._add_fault("delay", api, seconds=seconds)
 
     def disconnect(self, api: str, *, at: str = "request") -> Fault:
         """Closes the connection instead of answering.
@@ -108,40 +108,42 @@ class Faults:
         """
         if at not in ("request", "response"):
             raise ValueError(f"at={at!r}: must be 'request' or 'response'")
-        return self._add("disconnect", api, at=at)
+        return self._add_fault("disconnect", api, at=at)
 
     def clear(self) -> None:
         """Removes all faults. Requests that are being delayed continue at once."""
         gone, self._set = self._set, []
         if gone:
-            self._control.tell(do="remove", ids=gone)
+            self._control.send_command(do="remove", ids=gone)
 
-    def _add(self, kind: str, api: str, *, code: int = 0, seconds: float = 0.0, at: str = "request") -> Fault:
-        key = _api(api)
-        number = self._control.tell(do="add", kind=kind, api=key, code=code, seconds=seconds, at=at, times=None)["id"]
+    def _add_fault(self, kind: str, api: str, *, code: int = 0, seconds: float = 0.0, at: str = "request") -> Fault:
+        key = _resolve_api_key(api)
+        number = self._control.send_command(
+            do="add", kind=kind, api=key, code=code, seconds=seconds, at=at, times=None
+        )["id"]
         self._set.append(number)
         return Fault(self._control, number)
 
 
-def _api(name: str) -> int:
+def _resolve_api_key(name: str) -> int:
     keys = {api.name: api.key for api in APIS.values()}
     if name not in keys:
-        raise ValueError(f"no API is called {name!r}{_meant(name, keys)}")
+        raise ValueError(f"no API is called {name!r}{_format_did_you_mean(name, keys)}")
     return keys[name]
 
 
-def _code(code: str | int | type[KafkaError]) -> int:
+def _resolve_error_code(code: str | int | type[KafkaError]) -> int:
     if isinstance(code, type):
         return code.code
     if isinstance(code, int):
         return code
     names = {error.name: number for number, error in ERRORS.items()}
     if code not in names:
-        raise ValueError(f"no error of Kafka's is called {code!r}{_meant(code, names)}")
+        raise ValueError(f"no error of Kafka's is called {code!r}{_format_did_you_mean(code, names)}")
     return names[code]
 
 
-def _meant(name: str, known: dict[str, int]) -> str:
+def _format_did_you_mean(name: str, known: dict[str, int]) -> str:
     folded = {name.casefold(): name for name in known}
     near = difflib.get_close_matches(name.casefold(), folded, 1)
     return f"; did you mean {folded[near[0]]!r}?" if near else ""

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from logeion.actors.kinds import IN_WORKER, placed
+from logeion.actors.kinds import IN_WORKER, kinds_with_placement
 from logeion.actors.lanes.blocking_lane import BlockingLane
 from logeion.actors.messages import How as How
 from logeion.actors.messages import InjectActorFault, Message, Refused, Steer
@@ -15,34 +15,34 @@ from logeion.client import clock
 from logeion.console.steering import Order
 
 # The kinds of actors that share processes.
-SHARED = placed(*IN_WORKER)
+SHARED = kinds_with_placement(*IN_WORKER)
 
 
 def inject_actor_fault(data: Path, actor: str, how: How, timeout_s: float) -> str:
     """Do this to the actor of the node with this data directory. Returns an empty text, or why it was not done."""
-    return _ask(data, InjectActorFault(actor=actor, how=how), timeout_s)
+    return _send_node_request(data, InjectActorFault(actor=actor, how=how), timeout_s)
 
 
-def steer(data: Path, order: Order, timeout_s: float) -> str:
+def send_chaos_command(data: Path, order: Order, timeout_s: float) -> str:
     """Have the node with this data directory carry out the order anywhere in its cluster. Returns why not, or ""."""
     try:
         msgspec.convert(msgspec.to_builtins(order), Order)
     except msgspec.ValidationError as error:
         return str(error)
-    return _ask(data, Steer(order=order), timeout_s)
+    return _send_node_request(data, Steer(order=order), timeout_s)
 
 
-def _ask(data: Path, message: Message, timeout_s: float) -> str:
+def _send_node_request(data: Path, message: Message, timeout_s: float) -> str:
     deadline = clock.now() + timeout_s
 
-    def waits() -> Iterator[float]:
+    def remaining_timeouts() -> Iterator[float]:
         while (left := deadline - clock.now()) > 0:
             yield left
         raise TimeoutError("the node does not answer")
 
     try:
         with BlockingLane(data / "run" / "node.sock", "test") as lane:
-            answer = lane.ask(message, waits())
+            answer = lane.request(message, remaining_timeouts())
     except (OSError, EOFError) as error:
         return f"the node does not answer: {error}"
     return answer.reason if isinstance(answer, Refused) else ""

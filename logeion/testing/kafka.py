@@ -12,15 +12,15 @@ from logeion.client import clock
 from logeion.client.admin.admin import Admin, Configs
 from logeion.client.admin.groups import GroupInfo, Groups
 from logeion.client.arguments import checks_arguments
-from logeion.client.blocking.background import background
-from logeion.client.codecs.difference import difference
+from logeion.client.blocking.background import get_background_loop
+from logeion.client.codecs.difference import find_difference
 from logeion.client.consumer.consumer import Consumer
 from logeion.client.consumer.resets import LATEST
-from logeion.client.forks import watch
+from logeion.client.forks import register_for_fork
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import Start, TopicPartition
 from logeion.client.producer.producer import Producer, RecordMetadata
-from logeion.client.producer.record_bytes import checked_headers
+from logeion.client.producer.record_bytes import validate_headers
 from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.client.security import PLAINTEXT
 from logeion.client.topics import Topic, TopicName, name_of
@@ -68,12 +68,12 @@ class Kafka:
         self._cluster: Cluster | None = None
         self._producer: Producer | None = None
         self._topics: list[str] = []
-        watch(self)
+        register_for_fork(self)
 
     def forked(self) -> None:
         """Internal: a forked child opens its own connections."""
         self._cluster = self._producer = None
-        watch(self)  # the child may fork too
+        register_for_fork(self)  # the child may fork too
 
     # Topics
 
@@ -88,30 +88,30 @@ class Kafka:
         """Creates a topic, ready to use, and returns its name: ``name``, or a unique one."""
         name = name_of(name) or f"test-{uuid.uuid4().hex[:12]}"
 
-        async def work(cluster: Cluster) -> str:
+        async def create_new_topic(cluster: Cluster) -> str:
             await Admin(cluster).create_topic(
                 name, partitions=partitions, replication_factor=replication_factor, configs=configs
             )
             return name
 
-        made = self._call(work)
+        made = self._run_with_cluster(create_new_topic)
         self._topics.append(made)
         return made
 
     def delete_topics(self, names: Iterable[TopicName]) -> None:
         """Deletes these topics. A topic that does not exist is no error."""
 
-        async def delete(admin: Admin, name: str) -> None:
+        async def delete_if_exists(admin: Admin, name: str) -> None:
             try:
                 await admin.delete_topic(name)
             except UnknownTopicOrPartitionError:
                 pass
 
-        async def work(cluster: Cluster) -> None:
-            await asyncio.gather(*(delete(Admin(cluster), name) for name in wanted))
+        async def delete_wanted_topics(cluster: Cluster) -> None:
+            await asyncio.gather(*(delete_if_exists(Admin(cluster), name) for name in wanted))
 
         wanted = list(map(name_of, names))
-        self._call(work)
+        self._run_with_cluster(delete_wanted_topics)
         self._topics = [name for name in self._topics if name not in wanted]
 
     # Records
@@ -127,28 +127,28 @@ class Kafka:
     ) -> RecordMetadata:
         """Publishes one record and waits until it is acknowledged: topic, partition, offset, timestamp_ms."""
         types = topic.types if isinstance(topic, Topic) else (bytes, bytes)
-        key, value = _as(types[0], key), _as(types[1], value)
+        key, value = _encode_if_bytes_expected(types[0], key), _encode_if_bytes_expected(types[1], value)
 
-        async def work(cluster: Cluster) -> RecordMetadata:
+        async def produce_record(cluster: Cluster) -> RecordMetadata:
             if isinstance(topic, Topic) and not cluster.metadata.brokers:
                 await cluster.start()  # the brokers name their registry
             if self._producer is None:
                 self._producer = await Producer(cluster, linger_ms=0).__aenter__()
             either: Any = topic  # each overload of ``send`` takes one of the two types
-            return await self._producer.send(either, value, key, headers=checked_headers(headers), partition=partition)
+            return await self._producer.send(either, value, key, headers=validate_headers(headers), partition=partition)
 
-        return self._call(work)
+        return self._run_with_cluster(produce_record)
 
     def records(self, topic: str | Topic[Any, Any]) -> list[Read]:
         """All records that the topic has now, also uncommitted ones, sorted by partition and offset.
 
         Raises UnknownTopicOrPartitionError.
         """
-        return self._call(lambda cluster: _records(cluster, topic, Start("start")))
+        return self._run_with_cluster(lambda cluster: _read_records(cluster, topic, Start("start")))
 
     def tail(self, topic: str | Topic[Any, Any], count: int) -> list[Read]:
         """The last ``count`` records of each partition."""
-        return self._call(lambda cluster: _records(cluster, topic, Start("last", count)), 5.0)
+        return self._run_with_cluster(lambda cluster: _read_records(cluster, topic, Start("last", count)), 5.0)
 
     def assert_produced(
         self,
@@ -173,22 +173,22 @@ class Kafka:
         is_exact, number = exactly is not None or count == 0, count if exactly is None else exactly
         typed: Topic[Any, Any] = topic if isinstance(topic, Topic) else Topic(topic)
         wanted = {
-            part: _as(kind, given)
+            part: _encode_if_bytes_expected(kind, given)
             for part, given, kind in (("key", key, typed.types[0]), ("value", value, typed.types[1]))
             if given is not None
         }
 
-        async def matching(cluster: Cluster, readers: Readers) -> list[Read]:
+        async def poll_matching_records(cluster: Cluster, readers: Readers) -> list[Read]:
             """The matching records, as soon as their number decides, or at the timeout."""
             deadline = quiet_at = clock.now() + timeout_s
             while True:
                 began = clock.now()
                 try:
                     is_open = is_exact and await _has_open_transaction(cluster, typed.name)
-                    seen = await _records(cluster, typed.name, Start("start"), "read_committed")
+                    seen = await _read_records(cluster, typed.name, Start("start"), "read_committed")
                 except UnknownTopicOrPartitionError:
                     is_open, seen = False, []  # the program under test may be about to create it
-                found = [record for record in seen if await _has(readers, typed, record, wanted)]
+                found = [record for record in seen if await _record_matches(readers, typed, record, wanted)]
                 if len(found) > number or began >= deadline:
                     return found
                 if len(found) == number:
@@ -197,19 +197,19 @@ class Kafka:
                     quiet_at = min(quiet_at, clock.now() + QUIET_S)
                 await clock.sleep(QUIET_S / 5 if len(found) == number else POLL_S)
 
-        async def work(cluster: Cluster) -> list[Read]:
+        async def assert_record_count(cluster: Cluster) -> list[Read]:
             with contextlib.closing(Readers(cluster)) as readers:
-                found = await matching(cluster, readers)
+                found = await poll_matching_records(cluster, readers)
             if len(found) == number or (len(found) > number and not is_exact):
                 return found
             such = " and".join(f" with {part} {given!r:.500}" for part, given in wanted.items())
             raise AssertionError(
                 f"{f'waited {timeout_s:g} s for' if len(found) < number else 'wanted'} "
                 f"{'exactly' if is_exact else 'at least'} {number} record{'' if number == 1 else 's'}{such} "
-                f"in {typed.name!r}, but found {len(found)}.\n{await _contents(cluster, typed.name)}"
+                f"in {typed.name!r}, but found {len(found)}.\n{await _format_topic_contents(cluster, typed.name)}"
             )
 
-        return self._call(work, timeout_s + CALL_S)
+        return self._run_with_cluster(assert_record_count, timeout_s + CALL_S)
 
     # Groups
 
@@ -219,10 +219,10 @@ class Kafka:
         After ``timeout_s`` raises AssertionError, which shows the group.
         """
 
-        async def work(cluster: Cluster) -> GroupInfo:
+        async def wait_for_stable_group(cluster: Cluster) -> GroupInfo:
             seen: GroupInfo | str = "no such group"
 
-            async def stable() -> GroupInfo | None:
+            async def group_if_stable() -> GroupInfo | None:
                 nonlocal seen
                 try:
                     seen = await Groups(cluster).group(group)
@@ -231,24 +231,24 @@ class Kafka:
                     return None
                 return seen if seen.state == "Stable" and len(seen.members) == members else None
 
-            return await _until(
-                stable, timeout_s, lambda: f"group {group!r} with {members} members; the group is: {seen}"
+            return await _poll_until(
+                group_if_stable, timeout_s, lambda: f"group {group!r} with {members} members; the group is: {seen}"
             )
 
-        return self._call(work, timeout_s + CALL_S)
+        return self._run_with_cluster(wait_for_stable_group, timeout_s + CALL_S)
 
     def offset(self, group: str, topic: TopicName, partition: int = 0) -> int | None:
         """The group's committed offset, which is that of the next record to read. None if there is none."""
 
-        async def work(cluster: Cluster) -> int | None:
+        async def fetch_committed_offset(cluster: Cluster) -> int | None:
             return (await Groups(cluster).group_offsets(group)).get(TopicPartition(name_of(topic), partition))
 
-        return self._call(work)
+        return self._run_with_cluster(fetch_committed_offset)
 
     def close(self) -> None:
         """Closes the connections. The broker keeps running."""
         if self._cluster is not None:
-            background().run(self._close(), 10.0)
+            get_background_loop().run(self._close(), 10.0)
 
     # For the reports of failures
 
@@ -256,20 +256,20 @@ class Kafka:
         """The last records of the topics that ``topic`` created, or of the broker's topics if it created none."""
         lines = []
         try:
-            for name in (self._topics or self._call(topic_names, 5.0))[:10]:
+            for name in (self._topics or self._run_with_cluster(topic_names, 5.0))[:10]:
                 lines.append(f"{name}:")
-                lines += [f"  {_line(record)}" for record in self.tail(name, count)] or ["  (no records)"]
+                lines += [f"  {_format_record(record)}" for record in self.tail(name, count)] or ["  (no records)"]
         except (LogeionError, OSError, TimeoutError) as error:
             lines.append(f"(the records are not available: {error})")
         return "\n".join(lines)
 
-    def _call(self, work: Callable[[Cluster], Coroutine[Any, Any, T]], timeout_s: float = CALL_S) -> T:
-        async def connected() -> T:
+    def _run_with_cluster(self, work: Callable[[Cluster], Coroutine[Any, Any, T]], timeout_s: float = CALL_S) -> T:
+        async def connect_and_run() -> T:
             if self._cluster is None:
                 self._cluster = Cluster(self.bootstrap, client_id=CLIENT_ID, deadline_s=CALL_S, security=self._security)
             return await work(self._cluster)
 
-        return background().run(connected(), timeout_s)
+        return get_background_loop().run(connect_and_run(), timeout_s)
 
     async def _close(self) -> None:
         producer, self._producer = self._producer, None
@@ -280,7 +280,7 @@ class Kafka:
             await cluster.close()
 
 
-async def _records(
+async def _read_records(
     cluster: Cluster, topic: str | Topic[Any, Any], start: Start, isolation: str = "read_uncommitted"
 ) -> list[Read]:
     topic = name_of(topic)
@@ -302,35 +302,35 @@ async def _has_open_transaction(cluster: Cluster, topic: str) -> bool:
     return any(stable[partition] < ends[partition] for partition in partitions)
 
 
-async def _contents(cluster: Cluster, topic: str) -> str:
+async def _format_topic_contents(cluster: Cluster, topic: str) -> str:
     """What a failed assertion says about the topic."""
     try:
-        stored = await _records(cluster, topic, Start("start"))
-        committed = await _records(cluster, topic, Start("start"), "read_committed")
+        stored = await _read_records(cluster, topic, Start("start"))
+        committed = await _read_records(cluster, topic, Start("start"), "read_committed")
     except UnknownTopicOrPartitionError:
         return "The topic does not exist."
     places = {record[:2] for record in committed}
     hidden = [record for record in stored if record[:2] not in places]
-    more = f"\nAborted, or in or behind an open transaction: {_shown(hidden)}" if hidden else ""
-    return f"Committed records: {_shown(committed)}{more}"
+    more = f"\nAborted, or in or behind an open transaction: {_format_records(hidden)}" if hidden else ""
+    return f"Committed records: {_format_records(committed)}{more}"
 
 
-async def _has(readers: Readers, topic: Topic[Any, Any], record: Read, wanted: dict[str, object]) -> bool:
+async def _record_matches(readers: Readers, topic: Topic[Any, Any], record: Read, wanted: dict[str, object]) -> bool:
     """Whether the record's "key" and "value" decode as those that are wanted."""
     for part, given in wanted.items():
         if (data := getattr(record, part)) is None:
             return False
         try:
             if part in topic.schemas:
-                found = readers.part(part, topic.schemas[part])(data, record.headers)
+                found = readers.key_or_value_decoder(part, topic.schemas[part])(data, record.headers)
             else:
                 found = topic.decode_key(data) if part == "key" else topic.decode_value(data)
         except SchemaNeededError as needed:
-            await readers.fetch(needed)
-            return await _has(readers, topic, record, wanted)
+            await readers.fetch_schema(needed)
+            return await _record_matches(readers, topic, record, wanted)
         except ValueError:
             return False
-        if difference(given, found, []) is not None:
+        if find_difference(given, found, []) is not None:
             return False
     return True
 
@@ -339,7 +339,7 @@ async def topic_names(cluster: Cluster) -> list[str]:
     return [info.name for info in await Admin(cluster).topics() if not info.name.startswith("__")]
 
 
-async def _until(
+async def _poll_until(
     attempt: Callable[[], Coroutine[Any, Any, T | None]], timeout_s: float, wanted: Callable[[], str]
 ) -> T:
     deadline = clock.now() + timeout_s
@@ -352,16 +352,16 @@ async def _until(
         await clock.sleep(POLL_S)
 
 
-def _as(kind: Any, given: object) -> object:
+def _encode_if_bytes_expected(kind: Any, given: object) -> object:
     return given.encode() if kind is bytes and isinstance(given, str) else given
 
 
-def _shown(records: list[Read]) -> str:
-    lines = [f"\n  {_line(record)}" for record in records[-20:]]
+def _format_records(records: list[Read]) -> str:
+    lines = [f"\n  {_format_record(record)}" for record in records[-20:]]
     return f"{len(records)}" + ("" if len(records) <= 20 else ", the last of them") + "".join(lines)
 
 
-def _line(record: Read) -> str:
+def _format_record(record: Read) -> str:
     shown = repr(record.value)
     if len(shown) > 200:
         shown = f"{shown[:200]}… ({len(record.value or b'')} bytes)"

@@ -65,9 +65,9 @@ def pytest_configure(config: pytest.Config) -> None:
     Only here is it known whether pytest-asyncio is loaded.
     """
     if config.pluginmanager.hasplugin("asyncio"):
-        config.pluginmanager.register(_aclient_by(_of_pytest_asyncio()), "logeion-aclient")
+        config.pluginmanager.register(_make_aclient_plugin(_pytest_asyncio_decorator()), "logeion-aclient")
     else:
-        config.pluginmanager.register(_aclient_by(pytest.fixture), "logeion-aclient")
+        config.pluginmanager.register(_make_aclient_plugin(pytest.fixture), "logeion-aclient")
 
 
 @pytest.fixture(scope="session")
@@ -75,7 +75,9 @@ def logeion_broker(request: pytest.FixtureRequest, tmp_path_factory: pytest.Temp
     """A running broker, one for each session (with pytest-xdist, one for each worker)."""
     from .running import Broker
 
-    with _running(request, BROKER, Broker(tmp_path_factory.mktemp("logeion"), _settings(request.config))) as broker:
+    with _run_for_session(
+        request, BROKER, Broker(tmp_path_factory.mktemp("logeion"), _read_ini_settings(request.config))
+    ) as broker:
         yield broker
 
 
@@ -84,8 +86,8 @@ def logeion_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.Tem
     """A running cluster of three nodes, one for each session or xdist worker; repaired after tests that harm it."""
     from .clusters import Cluster
 
-    cluster = Cluster(tmp_path_factory.mktemp("logeion-cluster"), _settings(request.config))
-    with _running(request, CLUSTER, cluster):
+    cluster = Cluster(tmp_path_factory.mktemp("logeion-cluster"), _read_ini_settings(request.config))
+    with _run_for_session(request, CLUSTER, cluster):
         yield cluster
 
 
@@ -96,8 +98,8 @@ def logeion_secured(
     """A running broker with SASL_SSL and ACLs, one for each session or xdist worker."""
     from .secured import SecuredBroker
 
-    broker = SecuredBroker(tmp_path_factory.mktemp("logeion-secured"), _settings(request.config))
-    with _running(request, "logeion_secured", broker):
+    broker = SecuredBroker(tmp_path_factory.mktemp("logeion-secured"), _read_ini_settings(request.config))
+    with _run_for_session(request, "logeion_secured", broker):
         yield broker
 
 
@@ -106,13 +108,13 @@ def logeion_registry(request: pytest.FixtureRequest, tmp_path_factory: pytest.Te
     """A running broker with a schema registry at ``url``, one for each session or xdist worker."""
     from .running import Registry
 
-    registry = Registry(tmp_path_factory.mktemp("logeion-registry"), _settings(request.config))
-    with _running(request, REGISTRY, registry):
+    registry = Registry(tmp_path_factory.mktemp("logeion-registry"), _read_ini_settings(request.config))
+    with _run_for_session(request, REGISTRY, registry):
         yield registry
 
 
 @contextlib.contextmanager
-def _running(request: pytest.FixtureRequest, name: str, running: R) -> Iterator[R]:
+def _run_for_session(request: pytest.FixtureRequest, name: str, running: R) -> Iterator[R]:
     running.start()
     request.config.stash.setdefault(UNREPORTED, []).extend(f"{name}: {line}" for line in running.warnings)
     known = request.config.stash.setdefault(RUNNING, {})
@@ -124,7 +126,7 @@ def _running(request: pytest.FixtureRequest, name: str, running: R) -> Iterator[
         running.stop()
 
 
-def _settings(config: pytest.Config) -> dict[str, str]:
+def _read_ini_settings(config: pytest.Config) -> dict[str, str]:
     settings = {}
     for line in config.getini("logeion_settings"):
         name, equals, value = line.partition("=")
@@ -170,13 +172,13 @@ def logeion_topic(_logeion_of_test: Kafka) -> Iterator[TopicFactory]:
 
     So is the state of each stream processor that the test has started on them.
     """
-    from .processors import delete_state, processors
+    from .processors import delete_state, list_processor_names
 
     kafka = _logeion_of_test
     made: list[str] = []
     earlier: set[str] = set()
 
-    def make(
+    def create_topic(
         partitions: int = 1,
         *,
         configs: Configs | None = None,
@@ -185,14 +187,14 @@ def logeion_topic(_logeion_of_test: Kafka) -> Iterator[TopicFactory]:
     ) -> str:
         topic = kafka.topic(partitions, configs=configs, name=name, replication_factor=replication_factor)
         if not made:
-            earlier.update(processors(kafka))
+            earlier.update(list_processor_names(kafka))
         made.append(topic)
         return topic
 
-    yield make
+    yield create_topic
     if made:
         kafka.delete_topics(made)
-        for name in processors(kafka) - earlier:
+        for name in list_processor_names(kafka) - earlier:
             delete_state(kafka, name, made)
 
 
@@ -215,14 +217,14 @@ def logeion_client(_logeion_of_test: Kafka) -> Iterator[Client]:
         yield client
 
 
-def _of_pytest_asyncio() -> Callable[..., Any]:
+def _pytest_asyncio_decorator() -> Callable[..., Any]:
     import pytest_asyncio
 
     fixture: Callable[..., Any] = pytest_asyncio.fixture
     return fixture
 
 
-def _aclient_by(fixture: Callable[..., Any]) -> object:
+def _make_aclient_plugin(fixture: Callable[..., Any]) -> object:
     """A plugin with the fixture ``logeion_aclient``, made by this decorator."""
 
     class Holder:
@@ -271,9 +273,9 @@ def pytest_runtest_makereport(
     for name, server in running.items():
         of_broker = used & OF_BROKER or (used & EITHER and not used & {CLUSTER, REGISTRY})
         if name in used or (name == BROKER and of_broker):
-            from .reports import sections
+            from .reports import build_report_sections
 
-            report.sections += sections(server, item.stash.get(LOG_AT, {}).get(name, 0))
+            report.sections += build_report_sections(server, item.stash.get(LOG_AT, {}).get(name, 0))
     return report
 
 

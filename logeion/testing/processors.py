@@ -15,9 +15,11 @@ from .kafka import Kafka, topic_names
 CHECKPOINTS = "-checkpoints"
 
 
-def processors(kafka: Kafka) -> set[str]:
+def list_processor_names(kafka: Kafka) -> set[str]:
     """The names that have a topic of checkpoints."""
-    return {name.removesuffix(CHECKPOINTS) for name in kafka._call(topic_names) if name.endswith(CHECKPOINTS)}
+    return {
+        name.removesuffix(CHECKPOINTS) for name in kafka._run_with_cluster(topic_names) if name.endswith(CHECKPOINTS)
+    }
 
 
 def delete_state(kafka: Kafka, name: str, inputs: Collection[str]) -> None:
@@ -34,4 +36,4 @@ def delete_state(kafka: Kafka, name: str, inputs: Collection[str]) -> None:
             topics = {f"{name}-{state}-changelog" for checkpoint in found for state in checkpoint.shapes}
             topics |= {f"{name}-repartition" for checkpoint in found if checkpoint.routes}
             kafka.delete_topics([*topics, name + CHECKPOINTS])
-            kafka._call(lambda cluster: Groups(cluster).delete_group(name))
+            kafka._run_with_cluster(lambda cluster: Groups(cluster).delete_group(name))

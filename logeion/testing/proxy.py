@@ -20,7 +20,7 @@ from typing import Any
 from logeion.wire.codec import parse_header
 from logeion.wire.errors import WireError
 
-from .answers import refusal, refused_metadata, takes_no_answer
+from .answers import encode_error_response, expects_no_response, inject_metadata_error
 
 FRAME_MAX = 128 * 1024 * 1024
 METADATA = 3
@@ -44,14 +44,14 @@ class Rule:
         self.hits = 0
         self.gone: asyncio.Event = asyncio.Event()
 
-    async def wait(self) -> None:
+    async def wait_for_delay(self) -> None:
         """Waits for the rule's delay, or until the rule is removed."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.seconds):
                 await self.gone.wait()
 
     @property
-    def live(self) -> bool:
+    def is_active(self) -> bool:
         """Whether the rule still applies to requests."""
         return not self.gone.is_set() and (self.times is None or self.hits < self.times)
 
@@ -66,13 +66,13 @@ class Proxy:
         self.removed: dict[int, int] = {}  # hits of removed rules, which a test may still read
         self._passing: set[asyncio.Task[None]] = set()
 
-    def matching(self, api: int, client_id: bytes) -> list[Rule]:
+    def matching_rules(self, api: int, client_id: bytes) -> list[Rule]:
         """The rules that apply to this request. None apply to the client of the test tools (``exempt``)."""
         if not self.rules or client_id == self.exempt:
             return []
-        return [rule for rule in self.rules.values() if rule.api == api and rule.live]
+        return [rule for rule in self.rules.values() if rule.api == api and rule.is_active]
 
-    def command(self, order: dict[str, Any]) -> dict[str, Any]:
+    def handle_command(self, order: dict[str, Any]) -> dict[str, Any]:
         """Carries out an order of the test and returns the answer."""
         match order["do"]:
             case "target":
@@ -98,16 +98,16 @@ class Proxy:
 
     async def serve(self, listener: socket.socket, control: socket.socket) -> None:
         """Serves clients until the test closes its end of ``control``."""
-        server = await asyncio.start_server(self._accept, sock=listener, limit=1 << 20)
+        server = await asyncio.start_server(self._on_client_connected, sock=listener, limit=1 << 20)
         reader, writer = await asyncio.open_connection(sock=control)
         while line := await reader.readline():
-            writer.write(json.dumps(self.command(json.loads(line))).encode() + b"\n")
+            writer.write(json.dumps(self.handle_command(json.loads(line))).encode() + b"\n")
             await writer.drain()
         server.close()
         for task in self._passing:
             task.cancel()
 
-    async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _on_client_connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
         self._passing.add(task)
@@ -149,7 +149,7 @@ class Passage:
 
     async def run(self) -> None:
         """Forwards frames until the client, the broker or a rule closes the connection."""
-        ways = [asyncio.ensure_future(self._requests()), asyncio.ensure_future(self._answers())]
+        ways = [asyncio.ensure_future(self._forward_requests()), asyncio.ensure_future(self._forward_responses())]
         try:
             done, _ = await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
             for way in done:
@@ -160,28 +160,28 @@ class Passage:
             await asyncio.gather(*ways, return_exceptions=True)
             self._to_broker.transport.abort()
 
-    async def _requests(self) -> None:
+    async def _forward_requests(self) -> None:
         while True:
-            frame = await _frame(self._from_client)
-            judged = await self._judged(frame)
+            frame = await _read_frame(self._from_client)
+            judged = await self._apply_fault_rules(frame)
             if isinstance(judged, bytes):
                 self._order.append(judged)
-                await self._flush()
+                await self._flush_injected_responses()
                 continue
-            if not _takes_no_answer(frame):
+            if not _expects_no_response(frame):
                 self._order.append(judged)
             self._to_broker.writelines((_LENGTH.pack(len(frame)), frame))
             await self._to_broker.drain()
 
-    async def _judged(self, frame: bytes) -> Awaited | bytes:
+    async def _apply_fault_rules(self, frame: bytes) -> Awaited | bytes:
         """An Awaited if the request is to be forwarded, or else the answer to it. Raises ConnectionAbortedError."""
         api, _, _, size = _HEAD.unpack_from(frame)
-        for rule in self._proxy.matching(api, frame[10 : 10 + max(size, 0)]):
-            if not rule.live:
+        for rule in self._proxy.matching_rules(api, frame[10 : 10 + max(size, 0)]):
+            if not rule.is_active:
                 continue  # removed or used up while another rule delayed the request
             if rule.kind == "delay":
                 rule.hits += 1
-                await rule.wait()
+                await rule.wait_for_delay()
             elif rule.kind == "disconnect":
                 rule.hits += 1
                 if rule.at == "response":
@@ -191,18 +191,18 @@ class Passage:
                 rule.hits += 1
                 return Awaited(frame, refuse=rule.code)
             else:
-                answer = _refusal(frame, rule.code)
+                answer = _try_encode_error_response(frame, rule.code)
                 if answer is None:
                     continue
                 rule.hits += 1
-                if _takes_no_answer(frame):
+                if _expects_no_response(frame):
                     raise ConnectionAbortedError  # as Kafka does: with acks=0 no answer can carry the error
                 return answer
         return Awaited(frame)
 
-    async def _answers(self) -> None:
+    async def _forward_responses(self) -> None:
         while True:
-            frame = await _frame(self._from_broker)
+            frame = await _read_frame(self._from_broker)
             awaited = self._order.popleft()
             assert isinstance(awaited, Awaited), "the broker sent an answer without a request"
             if awaited.cut:
@@ -213,10 +213,10 @@ class Passage:
             if awaited.refuse is None:
                 self._to_client.writelines((_LENGTH.pack(len(frame)), frame))
             else:
-                self._to_client.write(refused_metadata(parse_header(awaited.frame), frame, awaited.refuse))
-            await self._flush()
+                self._to_client.write(inject_metadata_error(parse_header(awaited.frame), frame, awaited.refuse))
+            await self._flush_injected_responses()
 
-    async def _flush(self) -> None:
+    async def _flush_injected_responses(self) -> None:
         """Sends the proxy's own answers that are next in the order of requests."""
         while self._order and isinstance(own := self._order[0], bytes):
             self._order.popleft()
@@ -224,7 +224,7 @@ class Passage:
         await self._to_client.drain()
 
 
-async def _frame(reader: asyncio.StreamReader) -> bytes:
+async def _read_frame(reader: asyncio.StreamReader) -> bytes:
     """The next frame without its length. Raises IncompleteReadError; ConnectionAbortedError for an invalid length."""
     (size,) = _LENGTH.unpack(await reader.readexactly(4))
     if not _LENGTH.size <= size <= FRAME_MAX:
@@ -232,18 +232,18 @@ async def _frame(reader: asyncio.StreamReader) -> bytes:
     return await reader.readexactly(size)
 
 
-def _takes_no_answer(frame: bytes) -> bool:
+def _expects_no_response(frame: bytes) -> bool:
     if frame[:2] != _PRODUCE_KEY:
         return False
     try:
-        return takes_no_answer(parse_header(frame), frame)
+        return expects_no_response(parse_header(frame), frame)
     except WireError:
         return False  # forwarded as it is: the broker answers an invalid request
 
 
-def _refusal(frame: bytes, code: int) -> bytes | None:
+def _try_encode_error_response(frame: bytes, code: int) -> bytes | None:
     try:
-        return refusal(parse_header(frame), frame, code)
+        return encode_error_response(parse_header(frame), frame, code)
     except WireError:
         return None
 

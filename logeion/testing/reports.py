@@ -10,22 +10,22 @@ RECORDS_SHOWN = 10
 COLUMNS = ("node", "id", "kind", "pid", "epoch", "state", "restarts")
 
 
-def sections(broker: Running, log_at: int) -> list[tuple[str, str]]:
+def build_report_sections(broker: Running, log_at: int) -> list[tuple[str, str]]:
     """The (title, text) of each section, with the log from byte ``log_at`` on. For missing data the text says why."""
     return [
         (f"logeion {broker.title} log", broker.log_text(log_at) or "(nothing since the test began)"),
         ("logeion topics", broker.dump(RECORDS_SHOWN)),
-        ("logeion actors", _tree(broker)),
+        ("logeion actors", _format_actor_table(broker)),
     ]
 
 
-def _tree(broker: Running) -> str:
+def _format_actor_table(broker: Running) -> str:
     try:
         actors = broker.actors()
     except OSError as error:
         return f"(not available: {error})"
     columns = [column for column in COLUMNS if any(column in actor for actor in actors)]
-    rows = [columns, *([_cell(actor.get(column)) for column in columns] for actor in actors)]
+    rows = [columns, *([_format_cell(actor.get(column)) for column in columns] for actor in actors)]
     for at, row in enumerate(rows[1:]):
         # Every supervisor comes before the actors that it has started.
         if actors[at].get("kind") != "supervisor" and "id" in columns:
@@ -37,5 +37,5 @@ def _tree(broker: Running) -> str:
     )
 
 
-def _cell(value: Any) -> str:
+def _format_cell(value: Any) -> str:
     return "" if value is None else str(value)

@@ -16,10 +16,10 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from logeion.actors.settings.hints import ignored_variables
-from logeion.actors.settings.translation import translated
+from logeion.actors.settings.hints import ignored_variable_warnings
+from logeion.actors.settings.translation import translate_settings
 from logeion.console import http_client, tokens
-from logeion.launcher import Launcher, await_end, spawn
+from logeion.launcher import Launcher, spawn, wait_or_kill
 from logeion.wire.errors import LogeionError
 
 from .faults import Control, Faults
@@ -55,14 +55,14 @@ class Running(Kafka, abc.ABC):
         self.folder = folder
         self._launcher = Launcher(folder, log="broker.log")
         self.log: Path = self._launcher.log
-        self._settings, warnings = translated(settings or {})
+        self._settings, warnings = translate_settings(settings or {})
         self.warnings: list[str] = []
         """A line for each given setting that has no effect. The lines are also logged."""
-        for warning in (*warnings, *ignored_variables(os.environ)):
+        for warning in (*warnings, *ignored_variable_warnings(os.environ)):
             self._warn(warning)
-        self._ignore("node.data_dir", f"the data is in {folder}")
+        self._ignore_setting("node.data_dir", f"the data is in {folder}")
         if self._settings.get("listeners.bind") != HOST:
-            self._ignore("listeners.bind", f"a test broker listens on {HOST}")
+            self._ignore_setting("listeners.bind", f"a test broker listens on {HOST}")
         if os.environ.get("LOGEION_STORAGE__FLUSH", "os") != "os" and "storage.flush" not in self._settings:
             self._warn("LOGEION_STORAGE__FLUSH has no effect: give the setting storage.flush")
         self._owner = os.getpid()
@@ -79,18 +79,18 @@ class Running(Kafka, abc.ABC):
         self._claims.close()
         self.close()
         if self._owner == os.getpid():  # a forked child leaves the broker to its parent
-            self._end_up()
+            self._stop_broker_process()
 
     def _warn(self, warning: str) -> None:
         # Not Python's warnings, which many test suites turn into errors.
         self.warnings.append(warning)
         log.warning("logeion %s: %s", self.title, warning)
 
-    def _ignore(self, setting: str, reason: str) -> None:
+    def _ignore_setting(self, setting: str, reason: str) -> None:
         if self._settings.pop(setting, None) is not None:
             self._warn(f"{setting} has no effect: {reason}")
 
-    def _listen(self, setting: str, nodes: int = 1) -> socket.socket | None:
+    def _listen_on_configured_port(self, setting: str, nodes: int = 1) -> socket.socket | None:
         """A socket at the setting's port, if that is set and each node has a free port from there on.
 
         A port in use is no error, because all fixtures and all workers of xdist get the same settings.
@@ -108,20 +108,25 @@ class Running(Kafka, abc.ABC):
             self._warn(f"{setting}={port} has no effect, and a free port is used: {error.strerror}")
         return None
 
-    def _port(self, setting: str, nodes: int = 1) -> str:
+    def _choose_port(self, setting: str, nodes: int = 1) -> str:
         """The setting's port for a flag, or 0 for any free port."""
-        if (listener := self._listen(setting, nodes)) is None:
+        if (listener := self._listen_on_configured_port(setting, nodes)) is None:
             return "0"
         with listener:
             return str(listener.getsockname()[1])
 
     def _port_flags(self, nodes: int = 1) -> list[str]:
-        return ["--port", self._port("listeners.port", nodes), "--admin-port", self._port("http.port", nodes)]
+        return [
+            "--port",
+            self._choose_port("listeners.port", nodes),
+            "--admin-port",
+            self._choose_port("http.port", nodes),
+        ]
 
-    def _end_up(self) -> None:
+    def _stop_broker_process(self) -> None:
         tree = self._launcher.terminate()
         try:
-            await_end(self._launcher.process, STOP_S, tree)
+            wait_or_kill(self._launcher.process, STOP_S, tree)
         finally:
             if self._tie >= 0:
                 os.close(self._tie)
@@ -158,12 +163,12 @@ class Running(Kafka, abc.ABC):
         self._owner = os.getpid()
         tied, self._tie = os.pipe()
         try:
-            command = self._launcher.up("--bind", HOST, *arguments, "--tied-to-fd", str(tied))
-            self._launcher.launch(command, **self._options(tied))
+            command = self._launcher.up_command("--bind", HOST, *arguments, "--tied-to-fd", str(tied))
+            self._launcher.launch(command, **self._popen_options(tied))
         finally:
             os.close(tied)
 
-    def _options(self, *inherited: int) -> dict[str, Any]:
+    def _popen_options(self, *inherited: int) -> dict[str, Any]:
         """How a child process is started that inherits these descriptors."""
         settings = {"LOGEION_" + name.upper().replace(".", "__"): value for name, value in self._settings.items()}
         settings.pop("LOGEION_LISTENERS__PORT", None)  # it is a flag, or the port of the proxy
@@ -174,7 +179,7 @@ class Running(Kafka, abc.ABC):
         if not self._launcher.await_ready(seconds):
             raise BrokerError(f"the broker did not become ready; its log:\n{self.log_text()}")
         self._claims.close()
-        self.details = self._launcher.read_details()
+        self.details = self._launcher.read_node_details()
 
 
 class Broker(Running):
@@ -193,20 +198,20 @@ class Broker(Running):
 
     def start(self) -> None:
         """Starts the broker and its proxy. Returns when clients can be served. Raises BrokerError."""
-        listener = self._listen("listeners.port") or socket.create_server((HOST, 0), backlog=256)
+        listener = self._listen_on_configured_port("listeners.port") or socket.create_server((HOST, 0), backlog=256)
         self.bootstrap: str = f"{HOST}:{listener.getsockname()[1]}"
         if self._settings.get("listeners.advertise") != self.bootstrap:
-            self._ignore("listeners.advertise", f"clients are told {self.bootstrap}")
+            self._ignore_setting("listeners.advertise", f"clients are told {self.bootstrap}")
         ours, theirs = socket.socketpair()
         self._control = Control(ours)
         try:
-            self._launch("--advertise", self.bootstrap, "--admin-port", self._port("http.port"))
+            self._launch("--advertise", self.bootstrap, "--admin-port", self._choose_port("http.port"))
             inherited = listener.fileno(), theirs.fileno()
             proxy = [sys.executable, "-m", "logeion.testing.proxy", *map(str, inherited), CLIENT_ID]
-            self._proxy = spawn(proxy, self.log, **self._options(*inherited))
+            self._proxy = spawn(proxy, self.log, **self._popen_options(*inherited))
             self._await_ready()
             host, _, port = self._launcher.listeners()[0].rpartition(":")
-            self._control.tell(do="target", host=host, port=int(port))
+            self._control.send_command(do="target", host=host, port=int(port))
         except BaseException:
             self.stop()
             raise
@@ -223,13 +228,13 @@ class Broker(Running):
                 self._control.close()
                 self._control = None
         if self._owner == os.getpid():
-            await_end(self._proxy, STOP_S)
+            wait_or_kill(self._proxy, STOP_S)
         self._proxy = None
 
     def actors(self) -> list[dict[str, Any]]:
         """The actors as the admin HTTP API lists them: id, kind, pid, state, restarts, … Raises OSError."""
         node = self.details["nodes"][0]
-        return actors_at(str(node["admin"][0]), token_file=node["token_file"])
+        return fetch_actors(str(node["admin"][0]), token_file=node["token_file"])
 
 
 class Registry(Broker):
@@ -244,9 +249,9 @@ class Registry(Broker):
         return self.registry_url()
 
 
-def actors_at(admin: str, timeout_s: float = 5.0, token_file: str = "") -> list[dict[str, Any]]:
+def fetch_actors(admin: str, timeout_s: float = 5.0, token_file: str = "") -> list[dict[str, Any]]:
     """The actors of the node whose admin HTTP API has this address. Raises OSError."""
-    answer = http_client.request(admin, "/api/actors", timeout_s, token=tokens.read(Path(token_file)))
+    answer = http_client.request(admin, "/api/actors", timeout_s, token=tokens.read_token_file(Path(token_file)))
     try:
         found = json.loads(answer.body)
     except ValueError as cause:

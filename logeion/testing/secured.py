@@ -10,9 +10,9 @@ from typing import Any
 
 from logeion.certificates import LOOPBACK, Authority
 from logeion.client.blocking.client import connect
-from logeion.client.security import security_of
+from logeion.client.security import security_from_settings
 
-from .running import Running, actors_at, temporary_folder
+from .running import Running, fetch_actors, temporary_folder
 
 ADMIN, MECHANISM = "admin", "SCRAM-SHA-512"
 
@@ -25,7 +25,7 @@ class SecuredBroker(Running):
 
     def __init__(self, folder: Path, settings: Mapping[str, object] | None = None) -> None:
         authority = Authority(folder / "certs")
-        cert_file, key_file = authority.issue("node", hosts=LOOPBACK)
+        cert_file, key_file = authority.issue_certificate("node", hosts=LOOPBACK)
         self.ca_file: str = str(authority.cert_file)
         """The path of the CA certificate that clients must trust."""
         self._password = secrets.token_urlsafe()
@@ -43,7 +43,7 @@ class SecuredBroker(Running):
         }
         super().__init__(folder, settings)
         self._settings = secured | self._settings
-        self._security = security_of(self.admin)
+        self._security = security_from_settings(self.admin)
 
     @property
     def admin(self) -> dict[str, Any]:
@@ -79,7 +79,7 @@ class SecuredBroker(Running):
 
     def actors(self) -> list[dict[str, Any]]:
         """The actors as the admin HTTP API lists them. Raises OSError."""
-        return actors_at(str(self.details["nodes"][0]["admin"][0]))
+        return fetch_actors(str(self.details["nodes"][0]["admin"][0]))
 
 
 @contextlib.contextmanager

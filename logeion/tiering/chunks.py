@@ -41,6 +41,6 @@ class Index(msgspec.Struct, frozen=True):
         """The chunks that end above this offset."""
         return self.chunks[bisect_right(self.chunks, offset, key=lambda chunk: chunk.end) :]
 
-    def aborted_in(self, start: int, end: int) -> list[Ended]:
+    def aborted_in_range(self, start: int, end: int) -> list[Ended]:
         """The aborted transactions that reach into these offsets."""
         return [abort for abort in self.aborted if abort.first_offset < end and abort.last_offset >= start]

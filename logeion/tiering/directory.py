@@ -39,7 +39,7 @@ class DirectoryStore(ThreadedStore):
         self._root = root
         self._clean_at = 0.0
 
-    def _translated(self, call: Callable[[], T]) -> T:
+    def _call_translating_errors(self, call: Callable[[], T]) -> T:
         try:
             if not self._root.is_dir():
                 raise StoreError(f"the directory {self._root} does not exist; create it, or mount it")
@@ -56,44 +56,44 @@ class DirectoryStore(ThreadedStore):
         except FileNotFoundError:
             raise MissingObjectError("there is no such object") from None
         # The writer may not have synced the name yet, and a reader of a manifest deletes local records.
-        _sync(path.parent)
-        return Stored(data, _version(data))
+        _sync_directory(path.parent)
+        return Stored(data, _version_tag(data))
 
     def _put(self, key: str, data: bytes) -> None:
-        with self._written(data) as partial:
-            self._place(partial, key, os.replace)
+        with self._write_temporary_file(data) as partial:
+            self._publish_file(partial, key, os.replace)
 
-    def _put_if(self, key: str, data: bytes, version: str | None) -> str:
+    def _put_if_version(self, key: str, data: bytes, version: str | None) -> str:
         path = self._root / key
-        with self._written(data) as partial:
+        with self._write_temporary_file(data) as partial:
             if version is None:
                 try:
-                    self._place(partial, key, os.link)
+                    self._publish_file(partial, key, os.link)
                 except FileExistsError:
                     raise ConflictError("the object exists") from None
             else:
-                with self._locked(path) as file:
-                    if file is None or _version(file.read()) != version:
+                with self._open_locked(path) as file:
+                    if file is None or _version_tag(file.read()) != version:
                         raise ConflictError("the object has changed")
                     os.replace(partial, path)
-                _sync(path.parent)
-        return _version(data)
+                _sync_directory(path.parent)
+        return _version_tag(data)
 
     def _delete(self, keys: Sequence[str]) -> None:
         for key in keys:
-            with self._locked(self._root / key) as file:
+            with self._open_locked(self._root / key) as file:
                 if file is not None:
                     os.unlink(self._root / key)
         for folder in sorted({folder for key in keys for folder in Path(key).parents[:-1]}, reverse=True):
-            _sync(self._root / folder)
+            _sync_directory(self._root / folder)
             with contextlib.suppress(OSError):
                 os.rmdir(self._root / folder)
-        _sync(self._root)
+        _sync_directory(self._root)
 
     def _list(self, prefix: str, after: str, limit: int) -> Sequence[Listed]:
-        return tuple(islice(self._below(prefix, after), limit))
+        return tuple(islice(self._walk_objects(prefix, after), limit))
 
-    def _below(self, prefix: str, after: str) -> Iterator[Listed]:
+    def _walk_objects(self, prefix: str, after: str) -> Iterator[Listed]:
         try:
             with os.scandir(self._root / prefix) as entries:
                 keys = sorted(prefix + entry.name + "/" * entry.is_dir(follow_symlinks=False) for entry in entries)
@@ -102,18 +102,18 @@ class DirectoryStore(ThreadedStore):
         for key in keys:
             if key.endswith("/"):
                 if key not in (f"{PARTIAL}/", "lost+found/") and (key > after or after.startswith(key)):
-                    yield from self._below(key, after)
+                    yield from self._walk_objects(key, after)
             elif key > after:
                 with contextlib.suppress(FileNotFoundError):
                     found = os.lstat(self._root / key)
                     yield Listed(key, found.st_size, found.st_mtime_ns // 1_000_000)
 
     @contextlib.contextmanager
-    def _written(self, data: bytes) -> Iterator[Path]:
+    def _write_temporary_file(self, data: bytes) -> Iterator[Path]:
         """A synced file with this content, outside the keys."""
         path = self._root / PARTIAL / uuid.uuid4().hex
         path.parent.mkdir(FOLDER_MODE, exist_ok=True)
-        self._remove_abandoned()
+        self._remove_stale_temp_files()
         try:
             with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, FILE_MODE), "wb") as file:
                 file.write(data)
@@ -123,7 +123,7 @@ class DirectoryStore(ThreadedStore):
         finally:
             path.unlink(missing_ok=True)
 
-    def _remove_abandoned(self) -> None:
+    def _remove_stale_temp_files(self) -> None:
         if time.monotonic() >= self._clean_at:
             self._clean_at = time.monotonic() + ABANDONED_S
             for path in (self._root / PARTIAL).iterdir():
@@ -131,9 +131,9 @@ class DirectoryStore(ThreadedStore):
                     if path.stat().st_mtime < time.time() - ABANDONED_S:
                         path.unlink()
 
-    def _place(self, partial: Path, key: str, name: Callable[[Path, Path], None]) -> None:
+    def _publish_file(self, partial: Path, key: str, name: Callable[[Path, Path], None]) -> None:
         folders = [self._root / folder for folder in reversed(Path(key).parents)]
-        for _ in self._attempts("its directory cannot be created"):
+        for _ in self._retry_until_timeout("its directory cannot be created"):
             # A deletion may remove an empty directory at any moment.
             with contextlib.suppress(FileNotFoundError):
                 for folder in folders[1:]:
@@ -142,23 +142,23 @@ class DirectoryStore(ThreadedStore):
                 name(partial, self._root / key)
                 break
         for folder in folders:
-            _sync(folder)
+            _sync_directory(folder)
 
     @contextlib.contextmanager
-    def _locked(self, path: Path) -> Iterator[BinaryIO | None]:
+    def _open_locked(self, path: Path) -> Iterator[BinaryIO | None]:
         """The file that has this name now, with its lock; None if there is none."""
-        for _ in self._attempts("another process holds the file's lock"):
+        for _ in self._retry_until_timeout("another process holds the file's lock"):
             try:
                 file = path.open("r+b")
             except FileNotFoundError:
                 break
             with file:
-                if _lock(file, path):
+                if _try_lock_file(file, path):
                     yield file
                     return
         yield None
 
-    def _attempts(self, failure: str) -> Iterator[None]:
+    def _retry_until_timeout(self, failure: str) -> Iterator[None]:
         deadline = time.monotonic() + self._timeout_s
         while time.monotonic() < deadline:
             yield
@@ -166,7 +166,7 @@ class DirectoryStore(ThreadedStore):
         raise StoreError(failure)
 
 
-def _lock(file: BinaryIO, path: Path) -> bool:
+def _try_lock_file(file: BinaryIO, path: Path) -> bool:
     """Try to lock the file. Its last holder may have replaced it."""
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -175,15 +175,15 @@ def _lock(file: BinaryIO, path: Path) -> bool:
         return False
 
 
-def _version(data: bytes) -> str:
+def _version_tag(data: bytes) -> str:
     return f"{len(data)}-{crc64.xz(data):016x}"
 
 
-def _sync(folder: Path) -> None:
+def _sync_directory(folder: Path) -> None:
     with contextlib.suppress(FileNotFoundError):
         descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            host.sync_names(descriptor)
+            host.sync_directory(descriptor)
         except OSError as error:
             # Some network file systems cannot sync a directory, and need not.
             if error.errno != errno.EINVAL:

@@ -46,10 +46,10 @@ class SetAside(msgspec.Struct, frozen=True):
     writer: tuple[int, int]
     ref: Ref
 
-    def keeps(self, stem: names.Stem) -> bool:
+    def may_contain(self, stem: names.Stem) -> bool:
         """Whether the objects of this stem may belong to it."""
-        inside = stem.writer <= self.writer and self.start <= stem.start and stem.end <= self.end
-        return inside or stem == names.parse(self.ref.name)
+        inside = stem.writer_rank <= self.writer and self.start <= stem.start and stem.end <= self.end
+        return inside or stem == names.parse_stem(self.ref.name)
 
 
 class TieredPartition(msgspec.Struct, frozen=True, kw_only=True):
@@ -88,7 +88,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     removed: bool = False
 
     @property
-    def writer(self) -> tuple[int, int]:
+    def writer_rank(self) -> tuple[int, int]:
         """Of two writers, the newer one is the greater."""
         return self.generation, self.epoch
 
@@ -103,11 +103,11 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         return sum(span.size for span in self.spans)
 
     @property
-    def youngest_ms(self) -> int:
+    def retention_timestamp_ms(self) -> int:
         return max((span.youngest_ms for span in self.spans), default=-1)
 
 
-def full_page(spans: Sequence[Span]) -> Sequence[Span]:
+def spans_filling_page(spans: Sequence[Span]) -> Sequence[Span]:
     """The last spans, if they fill a page. The first span stays out, because retention would unpack it again."""
     last = spans[1:][-PAGE_SPANS:]
     return last if len(last) == PAGE_SPANS and all(span.level == last[0].level for span in last) else ()

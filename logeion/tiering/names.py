@@ -39,16 +39,16 @@ class Stem(NamedTuple):
         return f"{self.start:020d}-{self.end:020d}-{self.generation}-{self.epoch}-{self.attempt:016x}"
 
     @property
-    def writer(self) -> tuple[int, int]:
+    def writer_rank(self) -> tuple[int, int]:
         """Of two writers, the newer one is the greater."""
         return self.generation, self.epoch
 
-    def chunk(self, number: int) -> str:
+    def chunk_name(self, number: int) -> str:
         """The name of a chunk."""
         return f"{self}.{number:06d}{CHUNK}"
 
 
-def parse(name: str) -> Stem | None:
+def parse_stem(name: str) -> Stem | None:
     """The stem of a name below a partition's prefix; None for the manifest, and for what Logeion has not written."""
     match = _NAME.fullmatch(name)
     return match and Stem(int(match[1]), int(match[2]), int(match[3]), int(match[4]), int(match[5], 16))

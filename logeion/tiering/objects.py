@@ -36,7 +36,7 @@ class Ref(msgspec.Struct, frozen=True, gc=False):
     checksum: int
 
     @staticmethod
-    def to(name: str, data: bytes) -> Ref:
+    def from_data(name: str, data: bytes) -> Ref:
         """The reference to an object with these bytes."""
         return Ref(name, len(data), checksum(data))
 
@@ -62,13 +62,13 @@ def decode(data: bytes | memoryview, kind: type[T], key: str) -> T:
     if head is not None and int(head[1]) != FORMAT:
         raise StoreError(f"{key} has object format {int(head[1])}, but this release reads {FORMAT}: upgrade Logeion")
     if head is None or checksum(body := data[head.end() :]) != int(head[2], 16):
-        raise damaged(key, "its checksum is wrong")
+        raise damaged_object_error(key, "its checksum is wrong")
     try:
         return msgspec.json.decode(body, type=kind)
     except msgspec.DecodeError as error:
-        raise damaged(key, str(error)) from None
+        raise damaged_object_error(key, str(error)) from None
 
 
-def damaged(key: str, reason: str) -> DamagedObjectError:
+def damaged_object_error(key: str, reason: str) -> DamagedObjectError:
     """The error for a damaged object."""
     return DamagedObjectError(f"the object {key} is damaged: {reason}. If this lasts, bring back its last good version")

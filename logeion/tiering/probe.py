@@ -16,11 +16,11 @@ async def probe(store: ObjectStore) -> None:
     """Raises ``StoreError``. The object is deleted again."""
     folder = f"{PROBES}{uuid.uuid4().hex}/"
     key = folder + "probe"
-    first = await store.put_if(key, b"first", None)
+    first = await store.put_if_version(key, b"first", None)
     try:
-        second = await store.put_if(key, b"second", first)
+        second = await store.put_if_version(key, b"second", first)
         for stale in (None, first):
-            await expect_refusal(store, key, stale)
+            await expect_write_conflict(store, key, stale)
         try:
             listed = [found.key for found in await store.list(folder)]
         except MissingObjectError as error:
@@ -39,10 +39,10 @@ class UnconditionalError(StoreError):
     """The store has taken a write whose condition does not hold."""
 
 
-async def expect_refusal(store: ObjectStore, key: str, version: str | None) -> None:
+async def expect_write_conflict(store: ObjectStore, key: str, version: str | None) -> None:
     """Try a write whose condition does not hold. Raises ``StoreError`` unless the store refuses it for that reason."""
     with contextlib.suppress(ConflictError):
-        await store.put_if(key, b"stale", version)
+        await store.put_if_version(key, b"stale", version)
         raise UnconditionalError(
             f"{store.url} ignores If-Match or If-None-Match, so an old leader could overwrite a manifest; "
             "use a store with conditional writes"

@@ -20,7 +20,7 @@ from .manifest import Manifest, SetAside, Span, TieredPartition
 from .names import Stem
 from .objects import DamagedObjectError, Ref
 from .remote_log import RemoteLog
-from .stores import Listed, MissingObjectError, StoreError, walk
+from .stores import Listed, MissingObjectError, StoreError, iter_objects
 
 
 class GapError(StoreError):
@@ -45,19 +45,21 @@ class _Segment(NamedTuple):
     modified_ms: int
 
 
-async def rebuild(remote: RemoteLog, source: TieredPartition, now_ms: int, start: int = 0) -> Rebuilt:
+async def rebuild_manifest(remote: RemoteLog, source: TieredPartition, now_ms: int, start: int = 0) -> Rebuilt:
     """The newest leader's history, without the records below ``start``. Raises ``StoreError`` and ``GapError``."""
-    listing = {found.key.removeprefix(remote.prefix): found async for found in walk(remote.store, remote.prefix)}
-    stems = {name: stem for name in listing if (stem := names.parse(name))}
+    listing = {
+        found.key.removeprefix(remote.prefix): found async for found in iter_objects(remote.store, remote.prefix)
+    }
+    stems = {name: stem for name in listing if (stem := names.parse_stem(name))}
     segments, asides, warnings = await _read_segments_and_asides(remote, stems, listing)
     given_up = {stem for stem in set(stems.values()) if await _is_set_aside(remote, stem, asides)}
-    chain = _chain([segment for segment in segments if segment.stem not in given_up], start)
+    chain = _newest_segment_chain([segment for segment in segments if segment.stem not in given_up], start)
     chunk_stems = [stem for name, stem in stems.items() if name.endswith(names.CHUNK) and stem not in given_up]
     _check_no_gap(remote, chain, chunk_stems, given_up, start)
-    generation, epoch = max((stem.writer for stem in stems.values()), default=(0, 0))
+    generation, epoch = max((stem.writer_rank for stem in stems.values()), default=(0, 0))
     spans = [segment.span for segment in chain]
     chunks = [chunk for segment in chain for chunk in segment.chunks]
-    if chunks and (last := (await _headers(remote, chunks[-1]))[-1]).count:
+    if chunks and (last := (await _read_batch_headers(remote, chunks[-1]))[-1]).count:
         spans[-1] = replace(spans[-1], last_crc=last.crc)
     manifest = Manifest(
         source=source,
@@ -65,7 +67,7 @@ async def rebuild(remote: RemoteLog, source: TieredPartition, now_ms: int, start
         epoch=epoch,
         written_ms=now_ms,
         log_start=_choose_log_start(chain, asides, start),
-        epochs=await _epochs(remote, chunks),
+        epochs=await _find_epoch_starts(remote, chunks),
         spans=spans,
         set_aside=[aside for aside, _ in asides],
     )
@@ -84,10 +86,10 @@ async def _read_segments_and_asides(
     for name, stem in stems.items():
         try:
             if name.endswith(names.INDEX):
-                segments.append(await _segment(remote, name, stem, listing))
+                segments.append(await _load_segment(remote, name, stem, listing))
             elif name.endswith(names.ASIDE):
-                cut, ref = await _read(remote, name, Manifest)
-                asides.append((SetAside(stem.start, stem.end, cut.size, cut.writer, ref), cut))
+                cut, ref = await _read_object(remote, name, Manifest)
+                asides.append((SetAside(stem.start, stem.end, cut.size, cut.writer_rank, ref), cut))
         except (MissingObjectError, DamagedObjectError) as error:
             warnings.append(f"offsets {stem.start} to {stem.end - 1} of one upload are left out: {error}")
     return segments, asides, warnings
@@ -117,13 +119,13 @@ def _choose_log_start(chain: list[_Segment], asides: list[tuple[SetAside, Manife
     return max(first, start)
 
 
-async def _read(remote: RemoteLog, name: str, kind: type[objects.T]) -> tuple[objects.T, Ref]:
+async def _read_object(remote: RemoteLog, name: str, kind: type[objects.T]) -> tuple[objects.T, Ref]:
     data = bytes((await remote.store.get(remote.prefix + name)).data)
-    return objects.decode(data, kind, remote.prefix + name), Ref.to(name, data)
+    return objects.decode(data, kind, remote.prefix + name), Ref.from_data(name, data)
 
 
-async def _segment(remote: RemoteLog, name: str, stem: Stem, listing: dict[str, Listed]) -> _Segment:
-    index, ref = await _read(remote, name, Index)
+async def _load_segment(remote: RemoteLog, name: str, stem: Stem, listing: dict[str, Listed]) -> _Segment:
+    index, ref = await _read_object(remote, name, Index)
     for chunk in index.chunks:
         if chunk.ref.name not in listing or listing[chunk.ref.name].size != chunk.ref.size:
             raise MissingObjectError(f"{remote.prefix}{chunk.ref.name} is missing, or has another size")
@@ -136,13 +138,15 @@ async def _segment(remote: RemoteLog, name: str, stem: Stem, listing: dict[str, 
 async def _is_set_aside(remote: RemoteLog, stem: Stem, asides: list[tuple[SetAside, Manifest]]) -> bool:
     """A leader takes back from such segments what is its own. Only it can know that."""
     for aside, cut in asides:
-        by = names.parse(aside.ref.name)
-        if aside.keeps(stem) and ((by and stem.writer < by.writer) or await remote.has(cut.spans, stem)):
+        by = names.parse_stem(aside.ref.name)
+        if aside.may_contain(stem) and (
+            (by and stem.writer_rank < by.writer_rank) or await remote.spans_contain_stem(cut.spans, stem)
+        ):
             return True
     return False
 
 
-def _chain(segments: list[_Segment], start: int) -> list[_Segment]:
+def _newest_segment_chain(segments: list[_Segment], start: int) -> list[_Segment]:
     """The newest writer's last segment, and those that lead to it. Of two with the same end, the newer one counts."""
     by_end: defaultdict[int, list[_Segment]] = defaultdict(list)
     for segment in segments:
@@ -151,31 +155,35 @@ def _chain(segments: list[_Segment], start: int) -> list[_Segment]:
     chain: list[_Segment] = []
     choices = [segment for ending in by_end.values() for segment in ending]
     while choices:
-        chain.append(max(choices, key=lambda segment: (segment.stem.writer, segment.stem.end, segment.modified_ms)))
+        chain.append(
+            max(choices, key=lambda segment: (segment.stem.writer_rank, segment.stem.end, segment.modified_ms))
+        )
         choices = by_end.pop(chain[-1].stem.start, [])
     return chain[::-1]
 
 
-async def _headers(remote: RemoteLog, chunk: Chunk) -> list[BatchHeader]:
+async def _read_batch_headers(remote: RemoteLog, chunk: Chunk) -> list[BatchHeader]:
     return [header for _, header in iter_headers(await remote.read(chunk.ref))]
 
 
-async def _epochs(remote: RemoteLog, chunks: Sequence[Chunk]) -> list[tuple[int, int]]:
+async def _find_epoch_starts(remote: RemoteLog, chunks: Sequence[Chunk]) -> list[tuple[int, int]]:
     """Epochs only rise. So no chunk needs a look that lies between two batches of the same epoch."""
     starts: dict[int, int] = {}
 
-    async def look(number: int) -> tuple[int, int]:
-        headers = await _headers(remote, chunks[number])
+    async def scan_chunk_epochs(number: int) -> tuple[int, int]:
+        headers = await _read_batch_headers(remote, chunks[number])
         for header in headers:
             starts[header.leader_epoch] = min(header.base_offset, starts.get(header.leader_epoch, header.base_offset))
         return headers[0].leader_epoch, headers[-1].leader_epoch
 
-    async def between(low: int, low_epoch: int, high: int, high_epoch: int) -> None:
+    async def bisect_epoch_changes(low: int, low_epoch: int, high: int, high_epoch: int) -> None:
         if high - low > 1 and low_epoch != high_epoch:
-            first, last = await look(middle := (low + high) // 2)
-            await between(low, low_epoch, middle, first)
-            await between(middle, last, high, high_epoch)
+            first, last = await scan_chunk_epochs(middle := (low + high) // 2)
+            await bisect_epoch_changes(low, low_epoch, middle, first)
+            await bisect_epoch_changes(middle, last, high, high_epoch)
 
     if chunks:
-        await between(0, (await look(0))[1], len(chunks) - 1, (await look(len(chunks) - 1))[0])
+        await bisect_epoch_changes(
+            0, (await scan_chunk_epochs(0))[1], len(chunks) - 1, (await scan_chunk_epochs(len(chunks) - 1))[0]
+        )
     return sorted((epoch, start) for epoch, start in starts.items() if epoch >= 0)

@@ -52,63 +52,63 @@ class RemoteLog:
         # A reader and its read-ahead often want the same index at the same time.
         self._loading: WeakValueDictionary[Ref, asyncio.Lock] = WeakValueDictionary()
 
-    async def manifest(self) -> tuple[Manifest, str]:
+    async def read_manifest(self) -> tuple[Manifest, str]:
         """The manifest and its version tag. Raises ``MissingObjectError``."""
         key = self.prefix + names.MANIFEST
         data, version = await self.store.get(key, bytes_max=manifest.BYTES_MAX)
         found = objects.decode(data, Manifest, key)
         if found.source.prefix != self.prefix:
-            raise objects.damaged(key, f"it belongs to {found.source.prefix}")
+            raise objects.damaged_object_error(key, f"it belongs to {found.source.prefix}")
         return found, version
 
     async def read(self, ref: Ref) -> bytes | memoryview:
         """The bytes of a chunk, or of another immutable object."""
         data, _ = await self.store.get(self.prefix + ref.name, bytes_max=ref.size)
         if not ref.matches(data):
-            raise objects.damaged(self.prefix + ref.name, "its checksum is wrong")
+            raise objects.damaged_object_error(self.prefix + ref.name, "its checksum is wrong")
         return data
 
-    async def index(self, segment: Span) -> Index:
+    async def read_index(self, segment: Span) -> Index:
         """The index of a span of level 0."""
-        return await self._value(segment.ref, Index)
+        return await self._load_decoded(segment.ref, Index)
 
-    async def page(self, span: Span) -> list[Span]:
+    async def read_page(self, span: Span) -> list[Span]:
         """The spans inside a span above level 0."""
-        return await self._value(span.ref, list[Span])
+        return await self._load_decoded(span.ref, list[Span])
 
-    async def set_aside(self, aside: SetAside) -> Manifest:
+    async def read_set_aside_manifest(self, aside: SetAside) -> Manifest:
         """The manifest of segments that were set aside."""
-        return await self._value(aside.ref, Manifest)
+        return await self._load_decoded(aside.ref, Manifest)
 
-    async def find(self, spans: Sequence[Span], offset: int, timestamp: int | None = None) -> Span | None:
+    async def find_segment(self, spans: Sequence[Span], offset: int, timestamp: int | None = None) -> Span | None:
         """The first segment that ends above ``offset``, and whose largest timestamp is at least ``timestamp``."""
         for span in spans:
             if span.end > offset and (timestamp is None or span.max_timestamp >= timestamp):
-                found = await self.find(await self.page(span), offset, timestamp) if span.level else span
+                found = await self.find_segment(await self.read_page(span), offset, timestamp) if span.level else span
                 if found is not None:
                     return found
         return None
 
-    async def unpacked(self, spans: Sequence[Span], offset: int) -> list[Span]:
+    async def unpack_pages_at(self, spans: Sequence[Span], offset: int) -> list[Span]:
         """The same segments, without a page that has records on both sides of ``offset``."""
         found: list[Span] = []
         for span in spans:
             if span.level and span.start < offset < span.end:
-                found += await self.unpacked(await self.page(span), offset)
+                found += await self.unpack_pages_at(await self.read_page(span), offset)
             else:
                 found.append(span)
         return found
 
-    async def has(self, spans: Sequence[Span], stem: names.Stem) -> bool:
+    async def spans_contain_stem(self, spans: Sequence[Span], stem: names.Stem) -> bool:
         """Whether the objects of this stem belong to the spans."""
         for span in spans:
             if span.start <= stem.start < span.end:
-                if names.parse(span.ref.name) == stem:
+                if names.parse_stem(span.ref.name) == stem:
                     return True
-                return span.level > 0 and await self.has(await self.page(span), stem)
+                return span.level > 0 and await self.spans_contain_stem(await self.read_page(span), stem)
         return False
 
-    async def _value(self, ref: Ref, kind: type[T]) -> T:
+    async def _load_decoded(self, ref: Ref, kind: type[T]) -> T:
         async with self._loading.setdefault(ref, asyncio.Lock()):
             value = self._decoded.get(self.prefix, ref)
             if value is None:

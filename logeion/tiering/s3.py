@@ -79,7 +79,7 @@ class S3Store(ThreadedStore):
         self._made: dict[bool, tuple[Access, obstore.store.S3Store]] = {}
         self._making = threading.Lock()
 
-    def _translated(self, call: Callable[[], T]) -> T:
+    def _call_translating_errors(self, call: Callable[[], T]) -> T:
         try:
             from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
         except ModuleNotFoundError:
@@ -89,52 +89,59 @@ class S3Store(ThreadedStore):
         except ConfigError as error:
             failure = StoreError(str(error))
         except (BaseError, OSError, ValueError) as error:
-            failure = _explained(error, conflict=isinstance(error, AlreadyExistsError | PreconditionError))
+            failure = _to_store_error(error, conflict=isinstance(error, AlreadyExistsError | PreconditionError))
         # Raised only here, so that obstore's error is not its context.
         raise failure
 
     def _get(self, key: str, bytes_max: int) -> Stored:
-        answer = self._client().get(self._prefix + key)
+        answer = self._get_or_create_client().get(self._prefix + key)
         meta = answer.meta
         self._check_size(meta["size"], bytes_max)
         return Stored(memoryview(answer.bytes()), meta["e_tag"] or "")
 
     def _put(self, key: str, data: bytes) -> None:
-        self._client().put(self._prefix + key, data, use_multipart=False)
+        self._get_or_create_client().put(self._prefix + key, data, use_multipart=False)
 
-    def _put_if(self, key: str, data: bytes, version: str | None) -> str:
+    def _put_if_version(self, key: str, data: bytes, version: str | None) -> str:
         if version is not None:
             # MinIO ignores If-Match if the object is missing.
             try:
-                self._translated(lambda: self._client().get_range(self._prefix + key, start=0, end=1))
+                self._call_translating_errors(
+                    lambda: self._get_or_create_client().get_range(self._prefix + key, start=0, end=1)
+                )
             except MissingObjectError:
                 raise ConflictError("the object is gone") from None
         mode: Any = "create" if version is None else {"e_tag": version}
         # MinIO closes the connection of a refused write, and obstore does not repeat a conditional write after a reset.
-        return self._client(pooled=False).put(self._prefix + key, data, mode=mode, use_multipart=False)["e_tag"] or ""
+        return (
+            self._get_or_create_client(pooled=False).put(self._prefix + key, data, mode=mode, use_multipart=False)[
+                "e_tag"
+            ]
+            or ""
+        )
 
     def _delete(self, keys: Sequence[str]) -> None:
-        self._client().delete([self._prefix + key for key in keys])
+        self._get_or_create_client().delete([self._prefix + key for key in keys])
 
     def _list(self, prefix: str, after: str, limit: int) -> Sequence[Listed]:
         offset = self._prefix + after if after > prefix else None
-        pages = self._client().list(self._prefix + prefix or None, offset=offset, chunk_size=limit)
+        pages = self._get_or_create_client().list(self._prefix + prefix or None, offset=offset, chunk_size=limit)
         return [
             Listed(meta["path"][len(self._prefix) :], meta["size"], int(meta["last_modified"].timestamp() * 1000))
             for meta in next(pages, ())
         ]
 
-    def _client(self, *, pooled: bool = True) -> obstore.store.S3Store:
+    def _get_or_create_client(self, *, pooled: bool = True) -> obstore.store.S3Store:
         """Unless ``pooled``, each request has a connection of its own."""
         with self._making:
             access = self._access()
             if pooled not in self._made or self._made[pooled][0] != access:
-                client = _connect(self._bucket, access, timedelta(seconds=self._timeout_s), pooled=pooled)
+                client = _create_client(self._bucket, access, timedelta(seconds=self._timeout_s), pooled=pooled)
                 self._made[pooled] = access, client
             return self._made[pooled][1]
 
 
-def _connect(bucket: str, access: Access, timeout: timedelta, *, pooled: bool) -> obstore.store.S3Store:
+def _create_client(bucket: str, access: Access, timeout: timedelta, *, pooled: bool) -> obstore.store.S3Store:
     from obstore.store import S3Store as Client
 
     # obstore takes from AWS_* variables what is not given here.
@@ -159,7 +166,7 @@ def _connect(bucket: str, access: Access, timeout: timedelta, *, pooled: bool) -
     return Client(bucket, config=config, client_options=options, retry_config=retries, credential_provider=provider)
 
 
-def _explained(error: Exception, *, conflict: bool) -> StoreError:
+def _to_store_error(error: Exception, *, conflict: bool) -> StoreError:
     text = str(error)
     named = re.search(r'(?:<Code>|\bcode: ")([A-Za-z]{1,60})[<"]', text)
     code = named[1] if named else ""

@@ -60,7 +60,7 @@ class ObjectStore(Protocol):
     async def put(self, key: str, data: bytes) -> None:
         """Write an object."""
 
-    async def put_if(self, key: str, data: bytes, version: str | None) -> str:
+    async def put_if_version(self, key: str, data: bytes, version: str | None) -> str:
         """Write an object if it has this version, or with None if it does not exist.
 
         Returns the new version. Raises ``ConflictError``. The object must not be empty. On MinIO, a write succeeds
@@ -77,7 +77,7 @@ class ObjectStore(Protocol):
         """
 
 
-async def walk(store: ObjectStore, prefix: str) -> AsyncIterator[Listed]:
+async def iter_objects(store: ObjectStore, prefix: str) -> AsyncIterator[Listed]:
     """All objects below ``prefix``, in the order of their keys."""
     after = ""
     while True:

@@ -25,30 +25,30 @@ class ThreadedStore(ABC):
         self._idle = threading.Semaphore(THREADS)
 
     async def get(self, key: str, *, bytes_max: int = OBJECT_BYTES_MAX) -> Stored:
-        return await self._run("read", key, lambda: self._get(check_key(key), bytes_max))
+        return await self._run_in_thread("read", key, lambda: self._get(check_key(key), bytes_max))
 
     async def put(self, key: str, data: bytes) -> None:
-        await self._run("write", key, lambda: self._put(check_key(key), data))
+        await self._run_in_thread("write", key, lambda: self._put(check_key(key), data))
 
-    async def put_if(self, key: str, data: bytes, version: str | None) -> str:
-        return await self._run("write", key, lambda: self._put_if(check_key(key), data, version))
+    async def put_if_version(self, key: str, data: bytes, version: str | None) -> str:
+        return await self._run_in_thread("write", key, lambda: self._put_if_version(check_key(key), data, version))
 
     async def delete(self, keys: Sequence[str]) -> None:
         if checked := [check_key(key) for key in keys]:
-            await self._run("delete", checked[0], lambda: self._delete(checked))
+            await self._run_in_thread("delete", checked[0], lambda: self._delete(checked))
 
     async def list(self, prefix: str, *, after: str = "", limit: int = PAGE_MAX) -> Sequence[Listed]:
         folder = prefix and check_key(prefix.removesuffix("/")) + "/"
-        return await self._run("list", folder, lambda: self._list(folder, after, limit))
+        return await self._run_in_thread("list", folder, lambda: self._list(folder, after, limit))
 
-    async def _run(self, verb: str, key: str, call: Callable[[], T]) -> T:
+    async def _run_in_thread(self, verb: str, key: str, call: Callable[[], T]) -> T:
         what = f"cannot {verb} {self.url}/{key[:1024]}"
         try:
             async with asyncio.timeout(self._timeout_s):
                 # Calls wait here: in the queue of hung threads, they would keep their data beyond the deadline.
                 while not self._idle.acquire(blocking=False):
                     await asyncio.sleep(BUSY_S)
-                running = self._threads.submit(self._translated, call)
+                running = self._threads.submit(self._call_translating_errors, call)
                 running.add_done_callback(lambda _: self._idle.release())
                 return await asyncio.wrap_future(running)
         except TimeoutError:
@@ -62,7 +62,7 @@ class ThreadedStore(ABC):
             raise StoreError(f"the object has {size} bytes, but at most {bytes_max} are expected")
 
     @abstractmethod
-    def _translated(self, call: Callable[[], T]) -> T:
+    def _call_translating_errors(self, call: Callable[[], T]) -> T:
         """Make the call, and turn its errors into ``StoreError``."""
 
     @abstractmethod
@@ -72,7 +72,7 @@ class ThreadedStore(ABC):
     def _put(self, key: str, data: bytes) -> None: ...
 
     @abstractmethod
-    def _put_if(self, key: str, data: bytes, version: str | None) -> str: ...
+    def _put_if_version(self, key: str, data: bytes, version: str | None) -> str: ...
 
     @abstractmethod
     def _delete(self, keys: Sequence[str]) -> None: ...

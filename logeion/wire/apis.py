@@ -54,7 +54,7 @@ class Api(msgspec.Struct, frozen=True):
         if self.advertised_min < 0:
             msgspec.structs.force_setattr(self, "advertised_min", self.min_version)
 
-    def flexible(self, version: int) -> bool:
+    def is_flexible(self, version: int) -> bool:
         """Whether this version has compact lengths and tagged fields."""
         return self.flexible_from is not None and version >= self.flexible_from
 

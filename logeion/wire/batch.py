@@ -170,9 +170,9 @@ def read_header(buf: Bytes, at: int = 0) -> BatchHeader:
     Raises CorruptMessageError: fewer than 61 bytes, another magic than 2, or an impossible length or count.
     """
     if _COMPILED and isinstance(buf, bytes) and 0 <= at <= len(buf) - HEADER_SIZE:
-        header = header_by_bytes(buf, at)
+        header = parse_header_bytewise(buf, at)
     else:
-        header = _unpacked_header(buf, at)
+        header = _unpack_batch_header(buf, at)
     if header.magic != MAGIC or header.length < HEADER_SIZE - LENGTH_OVERHEAD or header.count < 0:
         raise CorruptMessageError(
             f"no record batch at byte {at}: magic {header.magic}, length {header.length}, count {header.count}"
@@ -180,7 +180,7 @@ def read_header(buf: Bytes, at: int = 0) -> BatchHeader:
     return header
 
 
-def _unpacked_header(buf: Bytes, at: int) -> BatchHeader:
+def _unpack_batch_header(buf: Bytes, at: int) -> BatchHeader:
     try:
         base, length, epoch, magic, crc, bits, delta, first, newest, pid, pid_epoch, sequence, count = _unpack(buf, at)
     except struct.error:
@@ -188,7 +188,7 @@ def _unpacked_header(buf: Bytes, at: int) -> BatchHeader:
     return BatchHeader(base, length, epoch, magic, crc, bits, delta, first, newest, pid, pid_epoch, sequence, count)
 
 
-def header_by_bytes(data: bytes, at: int) -> BatchHeader:
+def parse_header_bytewise(data: bytes, at: int) -> BatchHeader:
     """The unchecked header at this position, without ``struct``. That is quicker only in compiled code."""
     return BatchHeader(
         int64_at(data, at),
@@ -246,7 +246,7 @@ def check_produced(view: Bytes, max_size: int, *, sequenced: bool = True) -> Bat
     or CorruptMessageError. The broker's own batches are not ``sequenced``.
     """
     size = len(view)
-    if size > MAGIC_AT and _byte(view, MAGIC_AT) < MAGIC:
+    if size > MAGIC_AT and _byte_at(view, MAGIC_AT) < MAGIC:
         raise UnsupportedForMessageFormatError(f"records of magic {view[MAGIC_AT]}: the broker takes only magic 2")
     if size == 0:
         raise InvalidRecordError("no record batch: a Produce has exactly one batch for each partition")
@@ -276,12 +276,12 @@ def check_produced(view: Bytes, max_size: int, *, sequenced: bool = True) -> Bat
     return header
 
 
-def claims_transaction(view: Bytes) -> bool:
+def looks_transactional(view: Bytes) -> bool:
     """Whether these bytes, which are not checked yet, begin with the header of a transactional batch."""
-    return len(view) >= HEADER_SIZE and _byte(view, CRC_FROM + 1) & TRANSACTIONAL != 0 and view[MAGIC_AT] == MAGIC
+    return len(view) >= HEADER_SIZE and _byte_at(view, CRC_FROM + 1) & TRANSACTIONAL != 0 and view[MAGIC_AT] == MAGIC
 
 
-def _byte(view: Bytes, at: int) -> int:
+def _byte_at(view: Bytes, at: int) -> int:
     """Compiled code reads ``bytes`` directly."""
     return view[at] if isinstance(view, bytes) else view[at]  # noqa: RUF034
 
@@ -293,7 +293,7 @@ def stamped(view: Bytes, base_offset: int, leader_epoch: int) -> list[Bytes]:
     return [_pack_stamp(base_offset, length, leader_epoch), rest[MAGIC_AT:]]
 
 
-def stamped_copy(view: Bytes, base_offset: int, leader_epoch: int) -> bytes:
+def copy_with_offset_and_epoch(view: Bytes, base_offset: int, leader_epoch: int) -> bytes:
     """``stamped`` in one piece, for a small batch that has passed ``check_produced``."""
     data = view if isinstance(view, bytes) else bytes(view)
     return _pack_stamp(base_offset, len(data) - LENGTH_OVERHEAD, leader_epoch) + data[MAGIC_AT:]

@@ -72,13 +72,15 @@ class BatchIndex:
         self._positions.append(end)
         self._counts.append(count)
 
-    def cut(self, ranges: list[tuple[int, int, int]], read: Callable[[int, int], bytes], max_bytes: int) -> bytes:
+    def extract_sub_batch(
+        self, ranges: list[tuple[int, int, int]], read: Callable[[int, int], bytes], max_bytes: int
+    ) -> bytes:
         """An uncompressed batch with the blocks that hold these ascending ranges of (first offset, last offset, any).
 
         ``read(position, size)`` returns a part of the body. The result is empty if the blocks exceed ``max_bytes``, or
         if ``read`` returns other bytes than were indexed.
         """
-        header, positions, runs = self.header, self._positions, self._find_runs(ranges)
+        header, positions, runs = self.header, self._positions, self._find_block_runs(ranges)
         if not 0 < sum([positions[end] - positions[begin] for begin, end in runs]) <= max_bytes:
             return b""
         parts: list[bytes] = []
@@ -105,7 +107,7 @@ class BatchIndex:
             count=count,
         )
 
-    def _find_runs(self, ranges: list[tuple[int, int, int]]) -> list[tuple[int, int]]:
+    def _find_block_runs(self, ranges: list[tuple[int, int, int]]) -> list[tuple[int, int]]:
         """Each run of adjacent blocks that the ranges need, as its first block and the block behind it."""
         base, last_delta = self.header.base_offset, self.header.last_offset_delta
         runs: list[tuple[int, int]] = []

@@ -79,7 +79,7 @@ class _Codecs:
 
     def __init__(self, api: Api, version: int) -> None:
         self.api = api
-        self.flexible = api.flexible(version)
+        self.flexible = api.is_flexible(version)
         self.response_tags = self.flexible and api.key != API_VERSIONS
         self.request_encoder: Encoder | None = None
         self.response_encoder: Encoder | None = None
@@ -101,7 +101,7 @@ def parse_header(frame: Bytes, start: int = 0) -> RequestHeader:
         key, version = int16_at(head, at), int16_at(head, at + 2)
         correlation_id, size = int32_at(head, at + 4), int16_at(head, at + 8)
         try:
-            flexible = _codecs(key, version).flexible
+            flexible = _get_or_create_codecs(key, version).flexible
         except UnknownVersionError:
             if key != API_VERSIONS:
                 raise
@@ -131,7 +131,7 @@ def decode_request(header: RequestHeader, frame: Bytes) -> Struct:
     Bytes after the request are ignored, as in Kafka: librdkafka (seen up to 2.16) sends three extra bytes after a
     Metadata request for all topics. Raises only WireError.
     """
-    codecs = _codecs(header.api_key, header.api_version)
+    codecs = _get_or_create_codecs(header.api_key, header.api_version)
     if codecs.request_decoder is None:
         most = ELEMENTS_MAX["request"]
         codecs.request_decoder = compile_decoder(codecs.api.request, header.api_version, codecs.flexible, most)
@@ -143,7 +143,7 @@ def encode_response(header: RequestHeader, body: Response) -> list[Buffer]:
 
     Fields that the version does not have are left out. Raises EncodeError.
     """
-    codecs = _codecs(header.api_key, header.api_version)
+    codecs = _get_or_create_codecs(header.api_key, header.api_version)
     if codecs.response_encoder is None:
         codecs.response_encoder = compile_encoder(codecs.api.response, header.api_version, codecs.flexible)
     head = _pack_response_header_with_tags if codecs.response_tags else _pack_response_header
@@ -152,7 +152,7 @@ def encode_response(header: RequestHeader, body: Response) -> list[Buffer]:
 
 def decode_small_request(header: RequestHeader, frame: memoryview, elements_max: int) -> Struct | None:
     """``decode_request`` with Kafka's limit on strings; None if the request has more array elements than these."""
-    codecs = _codecs(header.api_key, header.api_version)
+    codecs = _get_or_create_codecs(header.api_key, header.api_version)
     decoder = codecs.small_decoders.get(elements_max)
     if decoder is None:
         decoder = codecs.small_decoders[elements_max] = compile_decoder(
@@ -166,18 +166,18 @@ def decode_small_request(header: RequestHeader, frame: memoryview, elements_max:
 
 def decode_request_in_steps(header: RequestHeader, frame: memoryview) -> Generator[None, None, Struct]:
     """``decode_request`` with Kafka's limit on strings, as a generator that does little between two yields."""
-    codecs = _codecs(header.api_key, header.api_version)
+    codecs = _get_or_create_codecs(header.api_key, header.api_version)
     decoder = _stepping_decoder(codecs.api.request, header.api_version, codecs.flexible, ELEMENTS_MAX["request"])
     try:
         body: Struct = (yield from decoder(frame, header.body_at, len(frame)))[0]
     except _UNREADABLE as cause:
-        raise _unreadable(cause, len(frame)) from cause
+        raise _to_decode_error(cause, len(frame)) from cause
     return body
 
 
 def encode_response_in_steps(header: RequestHeader, body: Response) -> Generator[None, None, list[Buffer]]:
     """``encode_response`` as such a generator. Raises EncodeError also beyond ``RESPONSE_MAX``."""
-    codecs = _codecs(header.api_key, header.api_version)
+    codecs = _get_or_create_codecs(header.api_key, header.api_version)
     head = _pack_response_header_with_tags if codecs.response_tags else _pack_response_header
     encoder = _stepping_encoder(codecs.api.response, header.api_version, codecs.flexible)
     out: list[Buffer] = []
@@ -186,9 +186,9 @@ def encode_response_in_steps(header: RequestHeader, body: Response) -> Generator
         try:
             size = next(steps)
         except StopIteration as end:
-            return _framed(body, end.value, out)
+            return _finish_frame(body, end.value, out)
         except _UNWRITABLE as cause:
-            raise _unwritable(cause, body) from cause
+            raise _to_encode_error(cause, body) from cause
         if size > RESPONSE_MAX:
             raise EncodeError(f"{type(body).__name__} has more than {RESPONSE_MAX} bytes: ask for less in one request")
         yield
@@ -198,7 +198,7 @@ def encode_request(
     api_key: int, version: int, correlation_id: int, client_id: str | None, body: Struct
 ) -> list[Buffer]:
     """The whole frame of a request, length included, as an iovec. Raises EncodeError, UnknownVersionError."""
-    codecs = _codecs(api_key, version)
+    codecs = _get_or_create_codecs(api_key, version)
     if codecs.request_encoder is None:
         codecs.request_encoder = compile_encoder(codecs.api.request, version, codecs.flexible)
     name = b"" if client_id is None else client_id.encode()
@@ -215,7 +215,7 @@ def encode_request(
 
 def decode_response(api_key: int, version: int, frame: Bytes) -> tuple[int, Struct]:
     """(correlation id, response) of a frame without its length; records are views of the frame. Raises WireError."""
-    codecs = _codecs(api_key, version)
+    codecs = _get_or_create_codecs(api_key, version)
     if codecs.response_decoder is None:
         most = ELEMENTS_MAX["response"]
         codecs.response_decoder = compile_decoder(codecs.api.response, version, codecs.flexible, most)
@@ -252,10 +252,10 @@ def _decode(decoder: Decoder, frame: memoryview, at: int) -> tuple[Struct, int]:
     try:
         return decoder(frame, at, len(frame))
     except _UNREADABLE as cause:
-        raise _unreadable(cause, len(frame)) from cause
+        raise _to_decode_error(cause, len(frame)) from cause
 
 
-def _unreadable(cause: Exception, size: int) -> MalformedError | TruncatedError:
+def _to_decode_error(cause: Exception, size: int) -> MalformedError | TruncatedError:
     if isinstance(cause, UnicodeDecodeError):
         return MalformedError(f"a string is not UTF-8: {cause.reason}")
     return TruncatedError(f"message cut short in a frame of {size} bytes")
@@ -266,17 +266,17 @@ def _encode(encoder: Encoder, body: Response, buffer: bytearray) -> list[Buffer]
     try:
         buffer = encoder(body, buffer, out)
     except _UNWRITABLE as cause:
-        raise _unwritable(cause, body) from cause
-    return _framed(body, buffer, out)
+        raise _to_encode_error(cause, body) from cause
+    return _finish_frame(body, buffer, out)
 
 
-def _unwritable(cause: Exception, body: Response) -> EncodeError:
+def _to_encode_error(cause: Exception, body: Response) -> EncodeError:
     # A wrong type is a bug, perhaps a failed check of compiled code. A search of the logs for TypeError must find it.
     kind = "TypeError: " if isinstance(cause, TypeError) else ""
     return EncodeError(f"{type(body).__name__}: {kind}{cause}")
 
 
-def _framed(body: Response, buffer: bytearray, out: list[Buffer]) -> list[Buffer]:
+def _finish_frame(body: Response, buffer: bytearray, out: list[Buffer]) -> list[Buffer]:
     if not out:
         _put_length(buffer, 0, len(buffer) - 4)
         return [buffer]
@@ -292,7 +292,7 @@ def _framed(body: Response, buffer: bytearray, out: list[Buffer]) -> list[Buffer
     return out
 
 
-def _codecs(key: int, version: int) -> _Codecs:
+def _get_or_create_codecs(key: int, version: int) -> _Codecs:
     versions = _CODECS.get(key)
     if versions is None:
         raise UnknownApiError(f"no API has the key {key}")

@@ -22,7 +22,7 @@ Bytes = bytes | bytearray | memoryview
 
 
 @functools.cache
-def _cramjam() -> Any:
+def _import_cramjam() -> Any:
     """The cramjam module, loaded when first needed: it takes 2 MB, and most brokers never decompress a batch."""
     import cramjam
 
@@ -44,7 +44,7 @@ def compress(codec: int, data: Bytes, level: int | None = None) -> bytes:
         case 3:
             return _compress_lz4(memoryview(data), level)
         case 4:
-            return bytes(_cramjam().zstd.compress(data, level=3 if level is None else level))
+            return bytes(_import_cramjam().zstd.compress(data, level=3 if level is None else level))
     raise ValueError(f"unknown codec {codec}")
 
 
@@ -58,7 +58,7 @@ def decompress(codec: int, data: Bytes, limit: int) -> memoryview:
     match codec:
         case 0:
             if len(view) > limit:
-                raise _oversized("uncompressed", limit)
+                raise _oversized_error("uncompressed", limit)
             return view
         case 1:
             return _decompress_gzip(view, limit)
@@ -73,11 +73,11 @@ def decompress(codec: int, data: Bytes, limit: int) -> memoryview:
     raise DecompressionError(f"unknown codec {codec}")
 
 
-def _oversized(name: str, limit: int) -> OversizedError:
+def _oversized_error(name: str, limit: int) -> OversizedError:
     return OversizedError(f"{name}: the decompressed data has more than {limit} bytes")
 
 
-def _buffer(size: int) -> memoryview:
+def _allocate_buffer(size: int) -> memoryview:
     """Room for output. Python would stop all threads while it fills a large bytearray with zeros."""
     return memoryview(bytearray(size) if size <= 4 * _PIECE else mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE))
 
@@ -93,7 +93,7 @@ def _decompress_gzip(view: memoryview, limit: int) -> memoryview:
         except zlib.error as cause:
             raise DecompressionError(f"gzip: {cause}") from cause
         if len(out) + len(piece) > limit:
-            raise _oversized("gzip", limit)
+            raise _oversized_error("gzip", limit)
         out += piece
         at += len(given) - len(member.unused_data if member.eof else member.unconsumed_tail)
         if member.eof:
@@ -111,7 +111,7 @@ def _compress_snappy(view: memoryview) -> bytes:
     """
     pieces = [_XERIAL_HEADER]
     for at in range(0, len(view), _XERIAL_BLOCK):
-        block = bytes(_cramjam().snappy.compress_raw(view[at : at + _XERIAL_BLOCK]))
+        block = bytes(_import_cramjam().snappy.compress_raw(view[at : at + _XERIAL_BLOCK]))
         pieces += (_I32.pack(len(block)), block)
     return b"".join(pieces)
 
@@ -133,16 +133,16 @@ def _decompress_xerial(view: memoryview, limit: int) -> memoryview:
 
 def _decompress_snappy(view: memoryview, limit: int) -> memoryview:
     try:
-        size = _cramjam().snappy.decompress_raw_len(view)
+        size = _import_cramjam().snappy.decompress_raw_len(view)
         # A copy element of three bytes makes at most 64 bytes, so a higher declared size cannot be true.
         if size > 64 + 22 * len(view):
             raise DecompressionError(f"snappy: {len(view)} bytes cannot decompress to {size}")
         if size > limit:
-            raise _oversized("snappy", limit)
-        out = _buffer(size)
-        if _cramjam().snappy.decompress_raw_into(view, out) != size:
+            raise _oversized_error("snappy", limit)
+        out = _allocate_buffer(size)
+        if _import_cramjam().snappy.decompress_raw_into(view, out) != size:
             raise DecompressionError("snappy: the data is shorter than its header says")
-    except _cramjam().DecompressionError as cause:
+    except _import_cramjam().DecompressionError as cause:
         raise DecompressionError(f"snappy: {cause}") from cause
     return memoryview(out)
 
@@ -158,7 +158,7 @@ def _compress_lz4(view: memoryview, level: int | None) -> bytes:
     pieces = [_LZ4_HEADER]
     for at in range(0, len(view), _LZ4_BLOCK):
         raw = view[at : at + _LZ4_BLOCK]
-        block = bytes(_cramjam().lz4.compress_block(raw, store_size=False, **how))
+        block = bytes(_import_cramjam().lz4.compress_block(raw, store_size=False, **how))
         if len(block) < len(raw):
             pieces += (_U32_LE.pack(len(block)), block)
         else:
@@ -170,21 +170,21 @@ def _compress_lz4(view: memoryview, level: int | None) -> bytes:
 def _decompress_growing(name: str, view: memoryview, declared: int | None, limit: int) -> memoryview:
     """Decompress into a buffer of guessed size, with a larger one each time it was too small, up to the limit."""
     if declared is not None and declared > limit:
-        raise _oversized(name, limit)
-    into = _cramjam().lz4.decompress_into if name == "lz4" else _cramjam().zstd.decompress_into
+        raise _oversized_error(name, limit)
+    into = _import_cramjam().lz4.decompress_into if name == "lz4" else _import_cramjam().zstd.decompress_into
     size = min(max(4 * len(view), 1 << 16) if declared is None else declared, limit)
     while True:
-        out = _buffer(size)
+        out = _allocate_buffer(size)
         try:
             made = into(view, out)
-        except _cramjam().DecompressionError as cause:
+        except _import_cramjam().DecompressionError as cause:
             if size < limit:
                 # The buffer is too small or the data corrupt: only the error's text tells which. The limit bounds the
                 # attempts.
                 size = min(4 * max(size, 1), limit)
                 continue
             if "whole buffer" in str(cause):
-                raise _oversized(name, limit) from cause
+                raise _oversized_error(name, limit) from cause
             raise DecompressionError(f"{name}: {cause}") from cause
         return memoryview(out)[:made]
 

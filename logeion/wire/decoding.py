@@ -18,7 +18,7 @@ import msgspec
 
 from .error_base import MalformedError, TruncatedError
 from .fields import Struct
-from .plan import FIXED, Field, fields_of, ordered, size_min
+from .plan import FIXED, Field, fields_of, min_element_size, split_plain_and_tagged
 from .source import FunctionSource
 from .varints import read_uvarint, skip_tags
 
@@ -53,46 +53,46 @@ def _compile(
     message: type[Struct], version: int, flexible: bool, elements_max: int, short_strings: bool, *, steps: bool
 ) -> Any:
     source = FunctionSource(f"decode_{message.__name__}_v{version}{'_in_steps' * steps}")
-    source.constants["many"] = partial(_many, elements_max)
-    source.line(f"k = {elements_max}")
+    source.constants["many"] = partial(_raise_too_many_elements, elements_max)
+    source.add_line(f"k = {elements_max}")
     writer = _Writer(source, version, flexible, short_strings, steps)
-    writer.step()
-    value = writer.struct(message)
-    writer.flush()
-    source.line(f"return {value}, p")
-    return source.build("(d, p, end)")
+    writer.emit_yield()
+    value = writer.emit_struct(message)
+    writer.flush_fixed_fields()
+    source.add_line(f"return {value}, p")
+    return source.compile_function("(d, p, end)")
 
 
-def _short(field: str, size: int, at: int, end: int) -> NoReturn:
+def _raise_truncated_bytes(field: str, size: int, at: int, end: int) -> NoReturn:
     raise TruncatedError(f"{field}: {size} bytes announced at byte {at}, {end - at} left")
 
 
-def _few(field: str, count: int, at: int, end: int) -> NoReturn:
+def _raise_truncated_array(field: str, count: int, at: int, end: int) -> NoReturn:
     raise TruncatedError(f"{field}: {count} elements announced at byte {at}, {end - at} bytes left")
 
 
-def _many(most: int, field: str, count: int) -> NoReturn:
+def _raise_too_many_elements(most: int, field: str, count: int) -> NoReturn:
     raise TooManyError(f"{field}: {count} more elements are too many for one message; {most} are allowed in all")
 
 
-def _long(field: str, size: int) -> NoReturn:
+def _raise_string_too_long(field: str, size: int) -> NoReturn:
     raise MalformedError(f"{field}: a string of {size} bytes; {STRING_MAX} are allowed")
 
 
-def _null(field: str, at: int) -> NoReturn:
+def _raise_unexpected_null(field: str, at: int) -> NoReturn:
     raise MalformedError(f"{field} is null at byte {at}, but must not be null")
 
 
-def _tag_size(tag: int, at: int, expected: int) -> NoReturn:
+def _raise_wrong_tag_size(tag: int, at: int, expected: int) -> NoReturn:
     raise MalformedError(f"tagged field {tag} ends at byte {at} instead of {expected}")
 
 
 _HELPERS = {
-    "short": _short,
-    "few": _few,
-    "long": _long,
-    "null": _null,
-    "tag_size": _tag_size,
+    "short": _raise_truncated_bytes,
+    "few": _raise_truncated_array,
+    "long": _raise_string_too_long,
+    "null": _raise_unexpected_null,
+    "tag_size": _raise_wrong_tag_size,
     "read_uvarint": read_uvarint,
     "skip_tags": skip_tags,
     "unpack_from": struct.unpack_from,
@@ -100,7 +100,7 @@ _HELPERS = {
 
 
 class _Writer:
-    """Writes the code that reads values. Call ``flush`` before any line that uses ``p`` or a pending variable."""
+    """Writes the code that reads values. Call ``flush_fixed_fields`` before any line that uses ``p`` or a pending variable."""
 
     def __init__(self, source: FunctionSource, version: int, flexible: bool, short_strings: bool, steps: bool) -> None:
         self.short_strings = short_strings
@@ -111,81 +111,81 @@ class _Writer:
         self.pending: list[tuple[str, str]] = []
         source.constants.update(_HELPERS)
 
-    def step(self) -> None:
+    def emit_yield(self) -> None:
         if self.steps:
-            self.source.line("yield")
+            self.source.add_line("yield")
 
-    def fixed(self, layout: str, stem: str) -> str:
-        name = self.source.fresh(stem)
+    def queue_fixed_field(self, layout: str, stem: str) -> str:
+        name = self.source.new_variable_name(stem)
         self.pending.append((layout, name))
         return name
 
-    def flush(self) -> None:
+    def flush_fixed_fields(self) -> None:
         if not self.pending:
             return
         if [layout for layout, _ in self.pending] == ["B"]:
-            self.source.line(f"{self.pending[0][1]} = d[p]; p += 1")
+            self.source.add_line(f"{self.pending[0][1]} = d[p]; p += 1")
         else:
-            layout = self.source.layout("".join(layout for layout, _ in self.pending))
-            unpack = self.source.constant(layout, "L")
+            layout = self.source.struct_for_format("".join(layout for layout, _ in self.pending))
+            unpack = self.source.register_constant(layout, "L")
             self.source.constants[f"{unpack}_u"] = layout.unpack_from
             names = ", ".join(name for _, name in self.pending)
-            self.source.line(f"{names}, = {unpack}_u(d, p); p += {layout.size}")
+            self.source.add_line(f"{names}, = {unpack}_u(d, p); p += {layout.size}")
         self.pending.clear()
 
-    def struct(self, message: type[Struct]) -> str:
+    def emit_struct(self, message: type[Struct]) -> str:
         """Write the code that reads all fields; returns the expression that makes the struct."""
         fields = fields_of(message, self.version)
-        plain, tagged = ordered(fields)
+        plain, tagged = split_plain_and_tagged(fields)
         values: dict[str, str] = {}
         for field in plain:
-            values[field.name] = self.field(message, field)
+            values[field.name] = self.emit_field(message, field)
         if self.flexible:
-            self.tags(message, tagged, values)
-        maker = self.source.constant(message, message.__name__)
-        arguments = [values.get(field.name) or self.default(field) for field in fields]
+            self.emit_tagged_fields(message, tagged, values)
+        maker = self.source.register_constant(message, message.__name__)
+        arguments = [values.get(field.name) or self.default_expression(field) for field in fields]
         return f"{maker}({', '.join(arguments)})"
 
-    def default(self, field: Field) -> str:
+    def default_expression(self, field: Field) -> str:
         if field.default is msgspec.NODEFAULT:
             assert field.struct is not None
-            return f"{self.source.constant(field.struct, field.struct.__name__)}()"
+            return f"{self.source.register_constant(field.struct, field.struct.__name__)}()"
         return repr(field.default)
 
-    def field(self, message: type[Struct], field: Field) -> str:
+    def emit_field(self, message: type[Struct], field: Field) -> str:
         label = repr(f"{message.__name__}.{field.name}")
         if field.array:
-            return self.array(field, label)
-        return self.value(field, label, field.nullable)
+            return self.emit_array(field, label)
+        return self.emit_value(field, label, field.nullable)
 
-    def value(self, field: Field, label: str, nullable: bool) -> str:
-        """Write the code that reads one value; returns the expression for it, valid after ``flush``."""
+    def emit_value(self, field: Field, label: str, nullable: bool) -> str:
+        """Write the code that reads one value; returns the expression for it, valid after ``flush_fixed_fields``."""
         if field.struct is not None:
             if nullable:
-                return self.nullable_struct(field)
-            return self.struct(field.struct)
+                return self.emit_nullable_struct(field)
+            return self.emit_struct(field.struct)
         if field.kind in FIXED:
-            name = self.fixed(FIXED[field.kind], "x")
+            name = self.queue_fixed_field(FIXED[field.kind], "x")
             return f"{name}.hex()" if field.kind == "uuid" else name
-        return self.sized(field.kind, label, nullable)
+        return self.emit_length_prefixed(field.kind, label, nullable)
 
-    def length(self, layout: str) -> str:
+    def emit_length(self, layout: str) -> str:
         """Write the code that reads a length or count, -1 for null; ``p`` is then the position after it."""
         if not self.flexible:
-            name = self.fixed(layout, "n")
-            self.flush()
+            name = self.queue_fixed_field(layout, "n")
+            self.flush_fixed_fields()
             return name
-        name = self.fixed("B", "n")
-        self.flush()
-        self.source.line(f"if {name} > 127: {name}, p = read_uvarint(d, {name}, p)")
-        self.source.line(f"{name} -= 1")
+        name = self.queue_fixed_field("B", "n")
+        self.flush_fixed_fields()
+        self.source.add_line(f"if {name} > 127: {name}, p = read_uvarint(d, {name}, p)")
+        self.source.add_line(f"{name} -= 1")
         return name
 
-    def sized(self, kind: str, label: str, nullable: bool) -> str:
-        size = self.length("h" if kind == "string" else "i")
-        line = self.source.line
-        name = self.source.fresh("x")
-        stop = self.source.fresh("q")
+    def emit_length_prefixed(self, kind: str, label: str, nullable: bool) -> str:
+        size = self.emit_length("h" if kind == "string" else "i")
+        line = self.source.add_line
+        name = self.source.new_variable_name("x")
+        stop = self.source.new_variable_name("q")
         line(f"if {size} < 0:")
         self.source.indent()
         line(f"{name} = None" if nullable else f"null({label}, p)")
@@ -204,24 +204,24 @@ class _Writer:
         self.source.dedent()
         return name
 
-    def nullable_struct(self, field: Field) -> str:
+    def emit_nullable_struct(self, field: Field) -> str:
         assert field.struct is not None
-        marker = self.fixed("b", "m")
-        self.flush()
-        name = self.source.fresh("x")
-        self.source.line(f"if {marker} < 0: {name} = None")
-        self.source.line("else:")
+        marker = self.queue_fixed_field("b", "m")
+        self.flush_fixed_fields()
+        name = self.source.new_variable_name("x")
+        self.source.add_line(f"if {marker} < 0: {name} = None")
+        self.source.add_line("else:")
         self.source.indent()
-        value = self.struct(field.struct)
-        self.flush()
-        self.source.line(f"{name} = {value}")
+        value = self.emit_struct(field.struct)
+        self.flush_fixed_fields()
+        self.source.add_line(f"{name} = {value}")
         self.source.dedent()
         return name
 
-    def array(self, field: Field, label: str) -> str:
-        line = self.source.line
-        count = self.length("i")
-        name = self.source.fresh("x")
+    def emit_array(self, field: Field, label: str) -> str:
+        line = self.source.add_line
+        count = self.emit_length("i")
+        name = self.source.new_variable_name("x")
         line(f"if {count} < 0:")
         self.source.indent()
         line(f"{name} = None" if field.nullable else f"null({label}, p)")
@@ -229,7 +229,7 @@ class _Writer:
         line(f"elif not {count}: {name} = []")
         line("else:")
         self.source.indent()
-        smallest = size_min(field, self.version, self.flexible)
+        smallest = min_element_size(field, self.version, self.flexible)
         assert smallest > 0, f"{label} has elements without bytes"
         line(f"if {count} * {smallest} > end - p: few({label}, {count}, p, end)")
         line(f"k -= {count}")
@@ -241,19 +241,19 @@ class _Writer:
             line(f"while {count}:")  # most arrays are short, and a range costs more than counting down
             self.source.indent()
             line(f"{count} -= 1")
-            self.step()
-            value = self.value(field, label, nullable=False)
-            self.flush()
+            self.emit_yield()
+            value = self.emit_value(field, label, nullable=False)
+            self.flush_fixed_fields()
             line(f"{name}.append({value})")
             self.source.dedent()
         self.source.dedent()
         return name
 
-    def tags(self, message: type[Struct], tagged: list[Field], values: dict[str, str]) -> None:
+    def emit_tagged_fields(self, message: type[Struct], tagged: list[Field], values: dict[str, str]) -> None:
         """Write the code that reads the tagged section at the end of each struct in a flexible version."""
-        count = self.fixed("B", "t")
-        self.flush()
-        line = self.source.line
+        count = self.queue_fixed_field("B", "t")
+        self.flush_fixed_fields()
+        line = self.source.add_line
         # A tagged field counts as an element: two bytes cost a round of a loop.
         charge = f"if (k := k - {count}) < 0: many('{message.__name__} tags', {count})"
         if not tagged:
@@ -262,9 +262,9 @@ class _Writer:
             line(f"    {charge}")
             return
         for field in tagged:
-            values[field.name] = self.source.fresh("x")
-            line(f"{values[field.name]} = {self.default(field)}")
-        tag, size, stop = (self.source.fresh(stem) for stem in ("t", "n", "q"))
+            values[field.name] = self.source.new_variable_name("x")
+            line(f"{values[field.name]} = {self.default_expression(field)}")
+        tag, size, stop = (self.source.new_variable_name(stem) for stem in ("t", "n", "q"))
         line(f"if {count}:")
         self.source.indent()
         line(f"if {count} > 127: {count}, p = read_uvarint(d, {count}, p)")
@@ -272,7 +272,7 @@ class _Writer:
         line(charge)
         line(f"for _ in range({count}):")
         self.source.indent()
-        self.step()
+        self.emit_yield()
         for name in (tag, size):
             line(f"{name} = d[p]; p += 1")
             line(f"if {name} > 127: {name}, p = read_uvarint(d, {name}, p)")
@@ -282,8 +282,8 @@ class _Writer:
         for field in tagged:
             line(f"{branch} {tag} == {field.tag}:")
             self.source.indent()
-            value = self.field(message, field)
-            self.flush()
+            value = self.emit_field(message, field)
+            self.flush_fixed_fields()
             line(f"{values[field.name]} = {value}")
             self.source.dedent()
             branch = "elif"

@@ -18,9 +18,9 @@ import msgspec
 from .buffers import Buffer
 from .error_base import EncodeError
 from .fields import Struct
-from .plan import FIXED, Field, fields_of, ordered
+from .plan import FIXED, Field, fields_of, split_plain_and_tagged
 from .source import FunctionSource
-from .varints import uvarint
+from .varints import encode_uvarint
 
 STEP_BYTES = 4_096
 # The size up to which copying costs less than sending a further piece.
@@ -48,23 +48,23 @@ def _compile(message: type[Struct], version: int, flexible: bool, *, steps: bool
     source = FunctionSource(f"encode_{message.__name__}_v{version}{'_in_steps' * steps}")
     writer = _Writer(source, version, flexible, steps)
     if steps:
-        source.line(f"s = {STEP_BYTES}")
-    writer.step()
-    writer.struct(message, "o")
-    writer.flush()
-    source.line("return b")
-    return source.build("(o, b, out)")
+        source.add_line(f"s = {STEP_BYTES}")
+    writer.emit_yield()
+    writer.emit_struct(message, "o")
+    writer.flush_fixed_fields()
+    source.add_line("return b")
+    return source.compile_function("(o, b, out)")
 
 
 @lru_cache(maxsize=1_024)
-def _uuid(text: str) -> bytes:
+def _encode_uuid(text: str) -> bytes:
     value = bytes.fromhex(text)
     if len(value) != 16:
         raise EncodeError(f"{text!r} is not an id of 32 hexadecimal digits")
     return value
 
 
-def _null(field: str) -> NoReturn:
+def _raise_unexpected_null(field: str) -> NoReturn:
     raise EncodeError(f"{field} is None, but must not be null in this version")
 
 
@@ -78,16 +78,16 @@ def _put_records(out: list[Buffer], buffer: bytearray, records: Buffer | list[Bu
 
 
 _HELPERS = {
-    "uuid": _uuid,
-    "null": _null,
+    "uuid": _encode_uuid,
+    "null": _raise_unexpected_null,
     "put_records": _put_records,
-    "uvarint": uvarint,
+    "uvarint": encode_uvarint,
     "pack": struct.pack,
 }
 
 
 class _Writer:
-    """Writes the code that encodes values. Call ``flush`` before any line that uses the buffer."""
+    """Writes the code that encodes values. Call ``flush_fixed_fields`` before any line that uses the buffer."""
 
     def __init__(self, source: FunctionSource, version: int, flexible: bool, steps: bool) -> None:
         self.steps = steps
@@ -98,83 +98,83 @@ class _Writer:
         self.pending: list[tuple[str, str]] = []
         source.constants.update(_HELPERS)
 
-    def step(self) -> None:
+    def emit_yield(self) -> None:
         if self.steps:
-            self.source.line(f"if len(b) > s: s = len(b) + {STEP_BYTES}; yield len(b)")
+            self.source.add_line(f"if len(b) > s: s = len(b) + {STEP_BYTES}; yield len(b)")
 
-    def fixed(self, layout: str, expression: str) -> None:
+    def queue_fixed_field(self, layout: str, expression: str) -> None:
         self.pending.append((layout, expression))
 
-    def flush(self) -> None:
+    def flush_fixed_fields(self) -> None:
         if not self.pending:
             return
         formats = "".join(layout for layout, _ in self.pending)
         arguments = ", ".join(expression for _, expression in self.pending if expression)
         if formats in ("B", "x"):
-            self.source.line(f"{self.buffer}.append({arguments or 0})")
+            self.source.add_line(f"{self.buffer}.append({arguments or 0})")
         else:
-            layout = self.source.layout(formats)
-            name = self.source.constant(layout, "L")
+            layout = self.source.struct_for_format(formats)
+            name = self.source.register_constant(layout, "L")
             self.source.constants[f"{name}_p"] = layout.pack
-            self.source.line(f"{self.buffer} += {name}_p({arguments})")
+            self.source.add_line(f"{self.buffer} += {name}_p({arguments})")
         self.pending.clear()
 
-    def struct(self, message: type[Struct], value: str) -> None:
-        plain, tagged = ordered(fields_of(message, self.version))
+    def emit_struct(self, message: type[Struct], value: str) -> None:
+        plain, tagged = split_plain_and_tagged(fields_of(message, self.version))
         for field in plain:
-            self.field(message, field, f"{value}.{field.name}")
+            self.emit_field(message, field, f"{value}.{field.name}")
         if not self.flexible:
             return
         if tagged:
-            self.tags(message, tagged, value)
+            self.emit_tagged_fields(message, tagged, value)
         else:
-            self.fixed("x", "")
+            self.queue_fixed_field("x", "")
 
-    def field(self, message: type[Struct], field: Field, value: str) -> None:
+    def emit_field(self, message: type[Struct], field: Field, value: str) -> None:
         label = repr(f"{message.__name__}.{field.name}")
         if field.array:
-            self.array(field, value, label)
+            self.emit_array(field, value, label)
         else:
-            self.value(field, value, label, field.nullable)
+            self.emit_value(field, value, label, field.nullable)
 
-    def value(self, field: Field, value: str, label: str, nullable: bool) -> None:
+    def emit_value(self, field: Field, value: str, label: str, nullable: bool) -> None:
         if field.struct is not None:
             if nullable:
-                self.nullable_struct(field, value)
+                self.emit_nullable_struct(field, value)
             elif value.isidentifier():
-                self.struct(field.struct, value)
+                self.emit_struct(field.struct, value)
             else:
-                name = self.source.fresh("o")
-                self.source.line(f"{name} = {value}")
-                self.struct(field.struct, name)
+                name = self.source.new_variable_name("o")
+                self.source.add_line(f"{name} = {value}")
+                self.emit_struct(field.struct, name)
         elif field.kind == "uuid":
-            self.fixed("16s", f"uuid({value})")
+            self.queue_fixed_field("16s", f"uuid({value})")
         elif field.kind in FIXED:
-            self.fixed(FIXED[field.kind], value)
+            self.queue_fixed_field(FIXED[field.kind], value)
         else:
-            self.sized(field.kind, value, label, nullable)
+            self.emit_length_prefixed(field.kind, value, label, nullable)
 
-    def length(self, layout: str, size: str) -> None:
+    def emit_length(self, layout: str, size: str) -> None:
         """Write the code for a length or count; ``size`` is the name of the variable that holds it, -1 for null."""
         if not self.flexible:
-            self.fixed(layout, size)
+            self.queue_fixed_field(layout, size)
             return
         before = list(self.pending)
-        self.source.line(f"if {size} < 127:")
+        self.source.add_line(f"if {size} < 127:")
         self.source.indent()
-        self.fixed("B", f"{size} + 1")
-        self.flush()
+        self.queue_fixed_field("B", f"{size} + 1")
+        self.flush_fixed_fields()
         self.source.dedent()
-        self.source.line("else:")
+        self.source.add_line("else:")
         self.source.indent()
         self.pending = before
-        self.flush()
-        self.source.line(f"{self.buffer} += uvarint({size} + 1)")
+        self.flush_fixed_fields()
+        self.source.add_line(f"{self.buffer} += uvarint({size} + 1)")
         self.source.dedent()
 
-    def sized(self, kind: str, value: str, label: str, nullable: bool) -> None:
-        line = self.source.line
-        name, size = self.source.fresh("x"), self.source.fresh("n")
+    def emit_length_prefixed(self, kind: str, value: str, label: str, nullable: bool) -> None:
+        line = self.source.add_line
+        name, size = self.source.new_variable_name("x"), self.source.new_variable_name("n")
         line(f"{name} = {value}")
         if nullable:
             line(f"if {name} is None: {size} = -1; {name} = b''")
@@ -189,8 +189,8 @@ class _Writer:
         else:
             line(f"{size} = len({name})")
         self.source.dedent()
-        self.length("h" if kind == "string" else "i", size)
-        self.flush()
+        self.emit_length("h" if kind == "string" else "i", size)
+        self.flush_fixed_fields()
         if kind == "records":
             line(f"if type({name}) is bytes and {size} <= {COPIED_MAX}: {self.buffer} += {name}")
             line(f"elif {size} > 0:")
@@ -200,70 +200,70 @@ class _Writer:
         else:
             line(f"{self.buffer} += {name}")
 
-    def nullable_struct(self, field: Field, value: str) -> None:
+    def emit_nullable_struct(self, field: Field, value: str) -> None:
         assert field.struct is not None
-        self.flush()
-        name = self.source.fresh("o")
-        self.source.line(f"{name} = {value}")
-        self.source.line(f"if {name} is None: {self.buffer}.append(255)")
-        self.source.line("else:")
+        self.flush_fixed_fields()
+        name = self.source.new_variable_name("o")
+        self.source.add_line(f"{name} = {value}")
+        self.source.add_line(f"if {name} is None: {self.buffer}.append(255)")
+        self.source.add_line("else:")
         self.source.indent()
-        self.fixed("b", "1")
-        self.struct(field.struct, name)
-        self.flush()
+        self.queue_fixed_field("b", "1")
+        self.emit_struct(field.struct, name)
+        self.flush_fixed_fields()
         self.source.dedent()
 
-    def array(self, field: Field, value: str, label: str) -> None:
-        line = self.source.line
-        name, count = self.source.fresh("x"), self.source.fresh("n")
+    def emit_array(self, field: Field, value: str, label: str) -> None:
+        line = self.source.add_line
+        name, count = self.source.new_variable_name("x"), self.source.new_variable_name("n")
         line(f"{name} = {value}")
         if field.nullable:
             line(f"{count} = -1 if {name} is None else len({name})")
         else:
             line(f"if {name} is None: null({label})")
             line(f"{count} = len({name})")
-        self.length("i", count)
-        self.flush()
+        self.emit_length("i", count)
+        self.flush_fixed_fields()
         line(f"if {count} > 0:")
         self.source.indent()
         if field.kind in FIXED and field.kind != "uuid":
             line(f"{self.buffer} += pack(f'>{{{count}}}{FIXED[field.kind]}', *{name})")
         else:
-            element = self.source.fresh("o")
+            element = self.source.new_variable_name("o")
             line(f"for {element} in {name}:")
             self.source.indent()
-            self.step()
-            self.value(field, element, label, nullable=False)
-            self.flush()
+            self.emit_yield()
+            self.emit_value(field, element, label, nullable=False)
+            self.flush_fixed_fields()
             self.source.dedent()
         self.source.dedent()
 
-    def tags(self, message: type[Struct], tagged: list[Field], value: str) -> None:
+    def emit_tagged_fields(self, message: type[Struct], tagged: list[Field], value: str) -> None:
         """Write the code for the tagged section: the fields that differ from their default, each after its size."""
-        line = self.source.line
-        self.flush()
-        names = {field.name: self.source.fresh("x") for field in tagged}
+        line = self.source.add_line
+        self.flush_fixed_fields()
+        names = {field.name: self.source.new_variable_name("x") for field in tagged}
         for field in tagged:
             line(f"{names[field.name]} = {value}.{field.name}")
-        differs = {field.name: self.differs(field, names[field.name]) for field in tagged}
+        differs = {field.name: self.non_default_condition(field, names[field.name]) for field in tagged}
         line(f"if not ({' or '.join(differs.values())}): {self.buffer}.append(0)")
         line("else:")
         self.source.indent()
         line(f"{self.buffer}.append(" + " + ".join(f"({test})" for test in differs.values()) + ")")
-        outer, inner = self.buffer, self.source.fresh("c")
+        outer, inner = self.buffer, self.source.new_variable_name("c")
         for field in tagged:
             line(f"if {differs[field.name]}:")
             self.source.indent()
             line(f"{inner} = bytearray()")
             self.buffer = inner
-            self.field(message, field, names[field.name])
-            self.flush()
+            self.emit_field(message, field, names[field.name])
+            self.flush_fixed_fields()
             self.buffer = outer
             line(f"{outer} += uvarint({field.tag}); {outer} += uvarint(len({inner})); {outer} += {inner}")
             self.source.dedent()
         self.source.dedent()
 
-    def differs(self, field: Field, name: str) -> str:
+    def non_default_condition(self, field: Field, name: str) -> str:
         if field.default is None:
             return f"{name} is not None"
         assert field.default is not msgspec.NODEFAULT

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from .batch import BatchHeader, Bytes
 from .errors import CorruptMessageError
-from .records import Record, batch_records, build_batch
+from .records import Record, build_batch, decode_batch_records
 
 ABORT, COMMIT = 0, 1
 
@@ -48,7 +48,7 @@ def read_marker(batch: Bytes, header: BatchHeader) -> Marker | None:
     has emptied. Raises ``CorruptMessageError``."""
     if header.count != 1 or header.codec:
         return None
-    (record,) = batch_records(memoryview(batch), header, max_bytes=header.size)
+    (record,) = decode_batch_records(memoryview(batch), header, max_bytes=header.size)
     try:
         kind = _KEY.unpack_from(record.key or b"")[1]
         if kind not in (ABORT, COMMIT):

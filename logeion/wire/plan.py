@@ -39,32 +39,32 @@ class Field(msgspec.Struct, frozen=True):
 
 def fields_of(struct: type[Struct], version: int) -> list[Field]:
     """All fields of the class in the order of the wire; ``present`` says whether the version has the field."""
-    return [_in_version(entry, version) for entry in _entries(struct)]
+    return [_field_for_version(entry, version) for entry in _field_definitions(struct)]
 
 
-def ordered(fields: list[Field]) -> tuple[list[Field], list[Field]]:
+def split_plain_and_tagged(fields: list[Field]) -> tuple[list[Field], list[Field]]:
     """The fields that are present: the ordinary ones in order, and the tagged ones by tag."""
     present = [field for field in fields if field.present]
     tagged = sorted((field for field in present if field.tag is not None), key=lambda field: field.tag or 0)
     return [field for field in present if field.tag is None], tagged
 
 
-def size_min(field: Field, version: int, flexible: bool) -> int:
+def min_element_size(field: Field, version: int, flexible: bool) -> int:
     """The fewest bytes that one element of an array takes, to check an array's count against the bytes left."""
     if field.struct is not None:
-        plain, _ = ordered(fields_of(field.struct, version))
-        return sum(_value_min(part, version, flexible) for part in plain) + flexible
+        plain, _ = split_plain_and_tagged(fields_of(field.struct, version))
+        return sum(_min_field_size(part, version, flexible) for part in plain) + flexible
     if field.kind in FIXED_SIZE:
         return FIXED_SIZE[field.kind]
     return 1 if flexible else 2 if field.kind == "string" else 4
 
 
-def _value_min(field: Field, version: int, flexible: bool) -> int:
+def _min_field_size(field: Field, version: int, flexible: bool) -> int:
     if field.array:
         return 1 if flexible else 4
     if field.struct is not None and field.nullable:
         return 1
-    return size_min(field, version, flexible)
+    return min_element_size(field, version, flexible)
 
 
 class _Entry(msgspec.Struct, frozen=True):
@@ -79,7 +79,7 @@ class _Entry(msgspec.Struct, frozen=True):
     default: Any
 
 
-def _in_version(entry: _Entry, version: int) -> Field:
+def _field_for_version(entry: _Entry, version: int) -> Field:
     first, last, nullable_from, tag = 0, 32767, 0, None
     for mark in entry.marks:
         match mark:
@@ -106,24 +106,24 @@ def _in_version(entry: _Entry, version: int) -> Field:
 
 
 @cache
-def _entries(struct: type[Struct]) -> tuple[_Entry, ...]:
+def _field_definitions(struct: type[Struct]) -> tuple[_Entry, ...]:
     hints = get_type_hints(struct, include_extras=True)
-    return tuple(_entry(field, hints[field.name]) for field in msgspec.structs.fields(struct))
+    return tuple(_parse_field_definition(field, hints[field.name]) for field in msgspec.structs.fields(struct))
 
 
-def _entry(field: msgspec.structs.FieldInfo, hint: Any) -> _Entry:
-    hint, marks = _unwrap(hint)
-    kind = _kind(marks)
+def _parse_field_definition(field: msgspec.structs.FieldInfo, hint: Any) -> _Entry:
+    hint, marks = _unwrap_annotated(hint)
+    kind = _wire_type(marks)
     optional = array = False
     if kind is None and get_origin(hint) in (Union, types.UnionType):
         optional = True
         (hint,) = (part for part in get_args(hint) if part is not type(None))
-        hint, inner = _unwrap(hint)
-        kind = _kind(inner)
+        hint, inner = _unwrap_annotated(hint)
+        kind = _wire_type(inner)
     if kind is None and get_origin(hint) is list:
         array = True
-        hint, inner = _unwrap(get_args(hint)[0])
-        kind = _kind(inner)
+        hint, inner = _unwrap_annotated(get_args(hint)[0])
+        kind = _wire_type(inner)
     default = field.default
     if default is msgspec.NODEFAULT:
         default = [] if field.default_factory is list else msgspec.NODEFAULT
@@ -138,11 +138,11 @@ def _entry(field: msgspec.structs.FieldInfo, hint: Any) -> _Entry:
     )
 
 
-def _unwrap(hint: Any) -> tuple[Any, tuple[Any, ...]]:
+def _unwrap_annotated(hint: Any) -> tuple[Any, tuple[Any, ...]]:
     if get_origin(hint) is Annotated:
         return hint.__origin__, hint.__metadata__
     return hint, ()
 
 
-def _kind(marks: tuple[Any, ...]) -> str | None:
+def _wire_type(marks: tuple[Any, ...]) -> str | None:
     return next((mark.kind for mark in marks if isinstance(mark, Wire)), None)

@@ -15,7 +15,7 @@ from .buffers import Buffer
 from .encoding import COPIED_MAX
 from .integers import int16_at, int32_at
 from .native import mypyc_attr
-from .varints import uvarint
+from .varints import encode_uvarint
 
 _STRING_MAX: Final = 0x7FFF
 _FRAME_MAX: Final = 0x7FFFFFFF
@@ -36,16 +36,16 @@ class QuickResponse:
 
     __slots__ = ()
 
-    def frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
+    def try_encode_frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
         """What ``encode_response`` would return; None unless this is the usual response, and its values fit."""
         try:
-            return self._frame(version, correlation_id)
+            return self._encode_frame(version, correlation_id)
         except (UnusualError, struct.error):
             return None
 
     @abstractmethod
-    def _frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
-        """``frame``, but it may raise for a value that does not fit."""
+    def _encode_frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
+        """``try_encode_frame``, but it may raise for a value that does not fit."""
 
 
 @mypyc_attr(acyclic=True, free_list_len=1)
@@ -61,51 +61,51 @@ class Cursor:
         self.flexible: bool = flexible
         self.elements: int = elements
 
-    def int8(self) -> int:
+    def read_int8(self) -> int:
         value = self.data[self.at]
         self.at += 1
         return value if value < 0x80 else value - 0x100
 
-    def int16(self) -> int:
+    def read_int16(self) -> int:
         self.at += 2
         return int16_at(self.data, self.at - 2)
 
-    def int32(self) -> int:
+    def read_int32(self) -> int:
         self.at += 4
         return int32_at(self.data, self.at - 4)
 
-    def count(self) -> int:
+    def read_array_length(self) -> int:
         """The number of elements of an array."""
-        count = self._compact() if self.flexible else self.int32()
+        count = self._read_compact_length() if self.flexible else self.read_int32()
         if not 0 <= count <= self.elements:
             raise UnusualError
         self.elements -= count
         return count
 
-    def records(self) -> bytes:
-        return self.take(self._compact() if self.flexible else self.int32())
+    def read_records(self) -> bytes:
+        return self.read_bytes(self._read_compact_length() if self.flexible else self.read_int32())
 
-    def nullable_string(self) -> str | None:
-        size = self._compact() if self.flexible else self.int16()
+    def read_nullable_string(self) -> str | None:
+        size = self._read_compact_length() if self.flexible else self.read_int16()
         if size > _STRING_MAX:
             raise UnusualError
-        return None if size == -1 else self.take(size).decode()
+        return None if size == -1 else self.read_bytes(size).decode()
 
-    def string(self) -> str:
-        text = self.nullable_string()
+    def read_string(self) -> str:
+        text = self.read_nullable_string()
         if text is None:
             raise UnusualError
         return text
 
-    def uuid(self) -> str:
-        return self.take(16).hex()
+    def read_uuid(self) -> str:
+        return self.read_bytes(16).hex()
 
-    def end_struct(self) -> None:
+    def expect_no_tagged_fields(self) -> None:
         """The usual struct has no tagged fields."""
-        if self.flexible and self.int8():
+        if self.flexible and self.read_int8():
             raise UnusualError
 
-    def take(self, size: int) -> bytes:
+    def read_bytes(self, size: int) -> bytes:
         return self.data[self.skip(size) : self.at]
 
     def skip(self, size: int) -> int:
@@ -116,7 +116,7 @@ class Cursor:
         self.at = at + size
         return at
 
-    def _compact(self) -> int:
+    def _read_compact_length(self) -> int:
         """A length of a flexible version; -1 for null. The usual one has at most three bytes, and none to spare."""
         value = shift = 0
         while shift < 21:
@@ -131,21 +131,21 @@ class Cursor:
         raise UnusualError
 
 
-def count_bytes(count: int, flexible: bool) -> bytes:
+def encode_length(count: int, flexible: bool) -> bytes:
     """The length of an array, or of records."""
     if not flexible:
         return count.to_bytes(4, "big")
-    return _SHORT_COUNTS[count] if count < 127 else uvarint(count + 1)
+    return _SHORT_COUNTS[count] if count < 127 else encode_uvarint(count + 1)
 
 
-def topic_bytes(name: str, by_id: bool, flexible: bool) -> bytes:
+def encode_topic_name_or_id(name: str, by_id: bool, flexible: bool) -> bytes:
     """A topic's id or name, as its request has had it."""
     if by_id:
         return bytes.fromhex(name)
     text = name.encode()
     if len(text) > _STRING_MAX:
         raise UnusualError
-    return (count_bytes(len(text), True) if flexible else len(text).to_bytes(2, "big")) + text
+    return (encode_length(len(text), True) if flexible else len(text).to_bytes(2, "big")) + text
 
 
 @mypyc_attr(acyclic=True, free_list_len=1)
@@ -174,7 +174,7 @@ class Pieces:
             self._run = []
             self._size += size
 
-    def frame(self, correlation_id: int, flexible: bool) -> list[Buffer]:
+    def build_frame(self, correlation_id: int, flexible: bool) -> list[Buffer]:
         """The frame, with its length and its header."""
         size = self._size + 4 + flexible
         if size > _FRAME_MAX:

@@ -10,7 +10,7 @@ from .apis import AbortedTransaction, FetchRequest, LeaderIdAndEpoch, NodeEndpoi
 from .buffers import Buffer
 from .fields import ZERO_UUID
 from .native import mypyc_attr
-from .quick import UNUSUAL, Cursor, Pieces, QuickResponse, count_bytes, topic_bytes
+from .quick import UNUSUAL, Cursor, Pieces, QuickResponse, encode_length, encode_topic_name_or_id
 
 # The first versions with racks, flexible, with topic ids, and without the replica's id.
 RACKS_SINCE: Final = 11
@@ -69,9 +69,9 @@ class Fetch:
         self.rack_id: str = ""
 
 
-def fetch_of(request: FetchRequest, version: int) -> Fetch:
+def convert_fetch_request(request: FetchRequest, version: int) -> Fetch:
     """What ``read_fetch`` would make of a request that the generated decoder has read."""
-    steps = fetch_of_in_steps(request, version)
+    steps = convert_fetch_in_steps(request, version)
     try:
         while True:
             next(steps)
@@ -80,8 +80,8 @@ def fetch_of(request: FetchRequest, version: int) -> Fetch:
         return fetch
 
 
-def fetch_of_in_steps(request: FetchRequest, version: int) -> Generator[None, None, Fetch]:
-    """``fetch_of`` as a generator that yields before each topic and each partition."""
+def convert_fetch_in_steps(request: FetchRequest, version: int) -> Generator[None, None, Fetch]:
+    """``convert_fetch_request`` as a generator that yields before each topic and each partition."""
     fetch = Fetch(
         request.max_wait_ms,
         request.min_bytes,
@@ -117,22 +117,29 @@ def read_fetch(data: bytes, at: int, version: int, elements_max: int) -> Fetch |
     try:
         if version < NO_REPLICA_SINCE:
             cursor.skip(4)
-        fetch = Fetch(cursor.int32(), cursor.int32(), cursor.int32(), cursor.int8(), cursor.int32(), cursor.int32())
-        for _ in range(cursor.count()):
-            name = cursor.uuid() if by_id else cursor.string()
+        fetch = Fetch(
+            cursor.read_int32(),
+            cursor.read_int32(),
+            cursor.read_int32(),
+            cursor.read_int8(),
+            cursor.read_int32(),
+            cursor.read_int32(),
+        )
+        for _ in range(cursor.read_array_length()):
+            name = cursor.read_uuid() if by_id else cursor.read_string()
             asked: list[AskedPartition] = []
-            for _ in range(cursor.count()):
+            for _ in range(cursor.read_array_length()):
                 partition, epoch, offset, most = unpack(data, cursor.skip(size))
                 asked.append(AskedPartition(partition, epoch, offset, most))
-                cursor.end_struct()
-            cursor.end_struct()
+                cursor.expect_no_tagged_fields()
+            cursor.expect_no_tagged_fields()
             fetch.topics.append((name, asked))
-        for _ in range(cursor.count()):
-            name = cursor.uuid() if by_id else cursor.string()
-            fetch.forgotten.append((name, [cursor.int32() for _ in range(cursor.count())]))
-            cursor.end_struct()
-        fetch.rack_id = cursor.string()
-        cursor.end_struct()
+        for _ in range(cursor.read_array_length()):
+            name = cursor.read_uuid() if by_id else cursor.read_string()
+            fetch.forgotten.append((name, [cursor.read_int32() for _ in range(cursor.read_array_length())]))
+            cursor.expect_no_tagged_fields()
+        fetch.rack_id = cursor.read_string()
+        cursor.expect_no_tagged_fields()
     except UNUSUAL:
         return None
     return fetch
@@ -182,17 +189,17 @@ class Fetched(QuickResponse):
         self.responses: list[FetchedTopic] = []
         self.node_endpoints: list[NodeEndpoint] = _NO_ENDPOINTS
 
-    def _frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
+    def _encode_frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
         if version < RACKS_SINCE or self.node_endpoints:
             return None
         flexible, by_id = version >= FLEXIBLE_SINCE, version >= IDS_SINCE
         pack, tags = (_pack_flexible, b"\0") if flexible else (_pack_old, b"")
         pieces = Pieces()
         pieces.add(_pack_head(self.throttle_time_ms, self.error_code, self.session_id))
-        pieces.add(count_bytes(len(self.responses), flexible))
+        pieces.add(encode_length(len(self.responses), flexible))
         for topic in self.responses:
-            pieces.add(topic_bytes(topic.topic_id if by_id else topic.topic, by_id, flexible))
-            pieces.add(count_bytes(len(topic.partitions), flexible))
+            pieces.add(encode_topic_name_or_id(topic.topic_id if by_id else topic.topic, by_id, flexible))
+            pieces.add(encode_length(len(topic.partitions), flexible))
             for result in topic.partitions:
                 if result.aborted_transactions or result.current_leader is not None:
                     return None
@@ -207,9 +214,9 @@ class Fetched(QuickResponse):
                         result.preferred_read_replica,
                     )
                 )
-                pieces.add(count_bytes(len(result.records), flexible))
+                pieces.add(encode_length(len(result.records), flexible))
                 pieces.add_records(result.records)
                 pieces.add(tags)
             pieces.add(tags)
         pieces.add(tags)
-        return pieces.frame(correlation_id, flexible)
+        return pieces.build_frame(correlation_id, flexible)

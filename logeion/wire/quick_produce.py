@@ -10,7 +10,7 @@ from .apis import BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint
 from .buffers import Buffer
 from .fields import ZERO_UUID
 from .native import mypyc_attr
-from .quick import UNUSUAL, Cursor, Pieces, QuickResponse, count_bytes, topic_bytes
+from .quick import UNUSUAL, Cursor, Pieces, QuickResponse, encode_length, encode_topic_name_or_id
 
 # The first versions with the log's start, with the errors of records, flexible, and with topic ids.
 LOG_START_SINCE: Final = 5
@@ -72,20 +72,20 @@ class Produce(QuickResponse):
         self.throttle_time_ms: int = 0
         self.node_endpoints: list[NodeEndpoint] = _NO_ENDPOINTS
 
-    def _frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
+    def _encode_frame(self, version: int, correlation_id: int) -> list[Buffer] | None:
         if version < LOG_START_SINCE or self.node_endpoints:
             return None
         flexible, by_id = version >= FLEXIBLE_SINCE, version >= IDS_SINCE
         rest = _FLEXIBLE_REST if flexible else _OLD_REST if version >= RECORD_ERRORS_SINCE else b""
         tags = b"\0" if flexible else b""
         pieces = Pieces()
-        pieces.add(count_bytes(len(self.responses), flexible))
+        pieces.add(encode_length(len(self.responses), flexible))
         for topic in self.responses:
             if topic.head:
                 pieces.add(topic.head)
             else:
-                pieces.add(topic_bytes(topic.topic_id if by_id else topic.name, by_id, flexible))
-                pieces.add(count_bytes(len(topic.partition_responses), flexible))
+                pieces.add(encode_topic_name_or_id(topic.topic_id if by_id else topic.name, by_id, flexible))
+                pieces.add(encode_length(len(topic.partition_responses), flexible))
             for batch in topic.partition_responses:
                 # Only an error sets the other fields.
                 if batch.error_code:
@@ -97,27 +97,29 @@ class Produce(QuickResponse):
             pieces.add(tags)
         pieces.add(_pack_throttle(self.throttle_time_ms) if self.throttle_time_ms else b"\0\0\0\0")
         pieces.add(tags)
-        return pieces.frame(correlation_id, flexible)
+        return pieces.build_frame(correlation_id, flexible)
 
 
 def read_produce(data: bytes, at: int, version: int, elements_max: int) -> Produce | None:
     """The request whose body begins at this position; None unless it is usual, and has no more array elements."""
     cursor = Cursor(data, at, version >= FLEXIBLE_SINCE, elements_max)
     try:
-        request = Produce(cursor.nullable_string(), cursor.int16(), cursor.int32())
-        for _ in range(cursor.count()):
+        request = Produce(cursor.read_nullable_string(), cursor.read_int16(), cursor.read_int32())
+        for _ in range(cursor.read_array_length()):
             begin = cursor.at
             topic = (
-                ProducedTopic("", cursor.uuid()) if version >= IDS_SINCE else ProducedTopic(cursor.string(), ZERO_UUID)
+                ProducedTopic("", cursor.read_uuid())
+                if version >= IDS_SINCE
+                else ProducedTopic(cursor.read_string(), ZERO_UUID)
             )
-            count = cursor.count()
+            count = cursor.read_array_length()
             topic.head = data[begin : cursor.at]
             for _ in range(count):
-                topic.partition_responses.append(ProducedBatch(cursor.int32(), cursor.records()))
-                cursor.end_struct()
-            cursor.end_struct()
+                topic.partition_responses.append(ProducedBatch(cursor.read_int32(), cursor.read_records()))
+                cursor.expect_no_tagged_fields()
+            cursor.expect_no_tagged_fields()
             request.responses.append(topic)
-        cursor.end_struct()
+        cursor.expect_no_tagged_fields()
     except UNUSUAL:
         return None
     return request

@@ -22,13 +22,13 @@ class Reason(NamedTuple):
     text: str = ""
 
 
-def bounded(exception: str, text: str) -> Reason:
+def make_bounded_reason(exception: str, text: str) -> Reason:
     """A reason within the limits. The exception is cut where it stops being a name."""
-    name = _CLASS_NAME.match(one_line(exception, EXCEPTION_BYTES_MAX))
-    return Reason(name[0] if name else "", one_line(text))
+    name = _CLASS_NAME.match(to_printable_line(exception, EXCEPTION_BYTES_MAX))
+    return Reason(name[0] if name else "", to_printable_line(text))
 
 
-def one_line(text: str, bytes_max: int = TEXT_BYTES_MAX) -> str:
+def to_printable_line(text: str, bytes_max: int = TEXT_BYTES_MAX) -> str:
     """The text as one line that is safe to print, in at most ``bytes_max`` bytes of UTF-8."""
     line = _NO_TEXT.sub(" ", text[:bytes_max]).strip()
     data = line.encode()

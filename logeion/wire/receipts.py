@@ -13,12 +13,12 @@ _NAME = re.compile(_PREFIX + r"(?:.+\.)?[0-9a-f]{32}")
 _TOPIC_MAX = 200
 
 
-def receipt_name(digest: bytes, topic: str, topic_id: str) -> str:
+def receipt_group_name(digest: bytes, topic: str, topic_id: str) -> str:
     """The group for the input with this SHA-256. A topic that was deleted and created again gets other names."""
     return _PREFIX + hashlib.sha256(digest + f"{topic} {topic_id}".encode()).hexdigest()[:32]
 
 
-def add_topic(name: str, topic: str) -> str:
+def receipt_name_with_topic(name: str, topic: str) -> str:
     """The receipt's other name. The topic comes first, so that an ACL can give a team only its own receipts."""
     return f"{_PREFIX}{topic[:_TOPIC_MAX]}.{name.removeprefix(_PREFIX)}"
 

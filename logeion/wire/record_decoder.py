@@ -48,7 +48,7 @@ def decode(
         elif (size := size + second[data[at + 1]]) >= 0:
             at += 3
         else:
-            size, at = _varint(data, at)
+            size, at = _read_varint(data, at)
             at += 1
         stop = at + (size - 1)
 
@@ -57,7 +57,7 @@ def decode(
         elif (delta := delta + second[data[at + 1]]) >= 0:
             at += 2
         else:
-            delta, at = _varint(data, at)
+            delta, at = _read_varint(data, at)
         if delta != last_delta and append_time is None:
             last_delta, timestamp = delta, base_timestamp + delta
 
@@ -66,7 +66,7 @@ def decode(
         elif (delta := delta + second[data[at + 1]]) >= 0:
             at += 2
         else:
-            delta, at = _varint(data, at)
+            delta, at = _read_varint(data, at)
 
         if (size := first[byte := data[at]]) >= 0:
             begin = at + 1
@@ -76,7 +76,7 @@ def decode(
             key = None
             at += 1
         else:
-            key, at = _sized(data, at)
+            key, at = _read_length_prefixed(data, at)
 
         if (size := first[byte := data[at]]) >= 0:
             begin = at + 1
@@ -90,14 +90,14 @@ def decode(
             value = None
             at += 1
         else:
-            value, at = _sized(data, at)
+            value, at = _read_length_prefixed(data, at)
 
         headers: list[Any] = []
         if byte := data[at]:
             if (left := first[byte]) >= 0:
                 at += 1
             else:
-                left, at = _varint(data, at)
+                left, at = _read_varint(data, at)
                 if not 0 <= 2 * left <= min(stop, len(data)) - at:
                     raise CorruptMessageError(f"{left} headers announced, {stop - at} bytes left in the record")
             if (headers_left := headers_left - left) < 0:
@@ -109,7 +109,7 @@ def decode(
                     at = begin + size
                     name = data[begin:at]
                 else:
-                    content, at = _sized(data, at)
+                    content, at = _read_length_prefixed(data, at)
                     if content is None:
                         raise CorruptMessageError("a header without a key")
                     name = content
@@ -118,7 +118,7 @@ def decode(
                     at = begin + size
                     content = data[begin:at]
                 else:
-                    content, at = _sized(data, at)
+                    content, at = _read_length_prefixed(data, at)
                 try:
                     headers.append((name.decode(), content))
                 except UnicodeDecodeError:
@@ -137,11 +137,11 @@ def decode(
     return records, at, headers_left
 
 
-def _sized(data: bytes, at: int) -> tuple[bytes | None, int]:
+def _read_length_prefixed(data: bytes, at: int) -> tuple[bytes | None, int]:
     if (size := _FIRST[data[at]]) < 0 and data[at] > 127 and (size := size + _SECOND[data[at + 1]]) >= 0:
         at += 2
     else:
-        size, at = _varint(data, at)
+        size, at = _read_varint(data, at)
         if size < 0:
             return None, at
         if size > len(data):
@@ -149,7 +149,7 @@ def _sized(data: bytes, at: int) -> tuple[bytes | None, int]:
     return data[at : at + size], at + size
 
 
-def _varint(data: bytes, at: int) -> tuple[int, int]:
+def _read_varint(data: bytes, at: int) -> tuple[int, int]:
     """``varints.get_varint``, whose module is compiled."""
     value = shift = 0
     while (byte := data[at]) > 127:

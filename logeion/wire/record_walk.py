@@ -77,7 +77,7 @@ class RecordWalk:
         except IndexError:
             raise CorruptMessageError(f"batch at offset {self._header.base_offset}: a record is cut short") from None
 
-    def copy(self, start: i64, stop: i64) -> bytes:
+    def copy_bytes(self, start: i64, stop: i64) -> bytes:
         """These bytes of the body."""
         shift = self._window_at
         if shift <= start and stop - shift <= len(self._window):

@@ -76,11 +76,11 @@ def read_records(view: Bytes, *, max_bytes: int, check_crc: bool = True, control
             continue
         if check_crc:
             verify_crc(view, header, at)
-        records += batch_records(memoryview(view)[at : at + header.size], header, max_bytes=max_bytes)
+        records += decode_batch_records(memoryview(view)[at : at + header.size], header, max_bytes=max_bytes)
     return records
 
 
-def batch_records(
+def decode_batch_records(
     batch: memoryview,
     header: BatchHeader,
     *,
@@ -95,18 +95,18 @@ def batch_records(
     """
     if max_records is not None and header.count > max_records:
         raise OversizedError(f"a batch of {header.count} records; at most {max_records} can be read")
-    body, at, left = batch_body(batch, header, max_bytes), 0, header.count
+    body, at, left = decompress_batch_body(batch, header, max_bytes), 0, header.count
     headers_left = _ANY_HEADERS if max_headers is None else max_headers
     records: list[Record] = []
     while left > _RECORDS_AT_ONCE:
-        some, at, headers_left = next_records(body, header, at, _RECORDS_AT_ONCE, left, RAW, headers_left)
+        some, at, headers_left = decode_next_records(body, header, at, _RECORDS_AT_ONCE, left, RAW, headers_left)
         records += some
         left -= _RECORDS_AT_ONCE
-    records += next_records(body, header, at, left, left, RAW, headers_left)[0]
+    records += decode_next_records(body, header, at, left, left, RAW, headers_left)[0]
     return records
 
 
-def batch_body(batch: memoryview, header: BatchHeader, max_bytes: int) -> bytes:
+def decompress_batch_body(batch: memoryview, header: BatchHeader, max_bytes: int) -> bytes:
     """The bytes of a batch's records, decompressed. Raises CorruptMessageError, OversizedError."""
     body = batch[HEADER_SIZE : header.size]
     if header.attributes & CODEC_MASK:
@@ -120,7 +120,7 @@ def batch_body(batch: memoryview, header: BatchHeader, max_bytes: int) -> bytes:
     return body.tobytes()
 
 
-def next_records(
+def decode_next_records(
     body: bytes, header: BatchHeader, at: int, count: int, left: int, form: Form, headers_left: int = _ANY_HEADERS
 ) -> tuple[list[Any], int, int]:
     """Decodes ``count`` of the ``left`` records from byte ``at`` of a body. Raises CorruptMessageError, OversizedError.
@@ -183,7 +183,7 @@ def build_batch(
     ):
         if wanted:
             attributes |= bit
-    body: Bytes = _encode(records, base, base_timestamp)
+    body: Bytes = _encode_records(records, base, base_timestamp)
     if codec:
         body = compress(codec, body, level)
     return new_batch(
@@ -201,7 +201,7 @@ def build_batch(
     )
 
 
-def _encode(records: Sequence[Record], base_offset: int, base_timestamp: int) -> bytearray:
+def _encode_records(records: Sequence[Record], base_offset: int, base_timestamp: int) -> bytearray:
     body = bytearray()
     part = bytearray()
     for record in records:
@@ -209,14 +209,14 @@ def _encode(records: Sequence[Record], base_offset: int, base_timestamp: int) ->
         part.append(0)
         put_varint(part, record.timestamp - base_timestamp)
         put_varint(part, record.offset - base_offset)
-        _put_sized(part, record.key)
-        _put_sized(part, record.value)
+        _put_length_prefixed(part, record.key)
+        _put_length_prefixed(part, record.value)
         headers = record.headers
         if headers:
             put_varint(part, len(headers))
             for name, content in headers:
-                _put_sized(part, name.encode("utf-8", "surrogateescape"))
-                _put_sized(part, content)
+                _put_length_prefixed(part, name.encode("utf-8", "surrogateescape"))
+                _put_length_prefixed(part, content)
         else:
             part.append(0)
         put_varint(body, len(part))
@@ -224,7 +224,7 @@ def _encode(records: Sequence[Record], base_offset: int, base_timestamp: int) ->
     return body
 
 
-def _put_sized(out: bytearray, value: bytes | None) -> None:
+def _put_length_prefixed(out: bytearray, value: bytes | None) -> None:
     if value is None:
         out.append(1)
         return

@@ -30,58 +30,60 @@ _BEARER = r"(?i:bearer) ++([A-Za-z0-9._~+/-]++=*+)"
 BEARER_ACKNOWLEDGEMENT = b"\x01"
 
 
-def malformed(what: str) -> SaslAuthenticationFailedError:
+def malformed_error(what: str) -> SaslAuthenticationFailedError:
     """The error for a message that breaks its grammar."""
     return SaslAuthenticationFailedError(f"{what} is malformed")
 
 
-def parse(pattern: str, message: bytes, what: str) -> re.Match[str]:
+def match_message(pattern: str, message: bytes, what: str) -> re.Match[str]:
     """Match a whole message, which must be UTF-8."""
     try:
         found = re.fullmatch(pattern, message.decode())
     except UnicodeDecodeError:
         found = None
     if found is None:
-        raise malformed(what)
+        raise malformed_error(what)
     return found
 
 
-def escape(name: str) -> str:
+def escape_username(name: str) -> str:
     """A user's name as ``NAME``."""
     return name.replace("=", "=3D").replace(",", "=2C")
 
 
-def unescape(name: str) -> str:
+def unescape_username(name: str) -> str:
     """The user's name that a ``NAME`` stands for."""
     return name.replace("=2C", ",").replace("=3D", "=")
 
 
-def check_acts_as(acts_as: str, user: str) -> None:
+def check_authorization_id(acts_as: str, user: str) -> None:
     """Refuse an authorization id other than the user's own name, as Kafka does."""
     if acts_as and acts_as != user:
         raise SaslAuthenticationFailedError("the authorization id differs from the user's name")
 
 
-def plain_client(user: str, password: str) -> Conversation:
+def plain_client_exchange(user: str, password: str) -> Conversation:
     """The client's side of PLAIN."""
     yield f"\0{user}\0{password}".encode()
 
 
-def read_plain(message: bytes) -> tuple[str, str]:
+def parse_plain_message(message: bytes) -> tuple[str, str]:
     """The user and the password of a PLAIN message."""
-    acts_as, user, password = parse(r"([^\x00]*+)\x00([^\x00]++)\x00([^\x00]++)", message, "the PLAIN message").groups()
-    check_acts_as(acts_as, user)
+    acts_as, user, password = match_message(
+        r"([^\x00]*+)\x00([^\x00]++)\x00([^\x00]++)", message, "the PLAIN message"
+    ).groups()
+    check_authorization_id(acts_as, user)
     return user, password
 
 
-def bearer_client(token: str, extensions: Mapping[str, str] | None = None) -> Conversation:
+def bearer_client_exchange(token: str, extensions: Mapping[str, str] | None = None) -> Conversation:
     """The client's side of OAUTHBEARER, with the extensions of KIP-342."""
     pairs = {"auth": f"Bearer {token}"}
     if not re.fullmatch(_BEARER, pairs["auth"]):
-        raise malformed("the token")
+        raise malformed_error("the token")
     for key, value in (extensions or {}).items():
         if key in pairs or not re.fullmatch(_KEY, key) or not re.fullmatch(_VALUE, value):
-            raise malformed(f"the SASL extension {key!r}")
+            raise malformed_error(f"the SASL extension {key!r}")
         pairs[key] = value
     refusal = yield ("n,,\x01" + "".join(f"{key}={value}\x01" for key, value in pairs.items()) + "\x01").encode()
     if refusal:
@@ -89,11 +91,11 @@ def bearer_client(token: str, extensions: Mapping[str, str] | None = None) -> Co
         raise SaslAuthenticationFailedError(f"the broker refused the token: {refusal[:200].decode(errors='replace')}")
 
 
-def read_bearer(message: bytes) -> tuple[str, str]:
+def parse_bearer_message(message: bytes) -> tuple[str, str]:
     """The token and the authorization id (or "") of a client's first OAUTHBEARER message. Extensions are ignored."""
-    found = parse(_BEARER_MESSAGE, message, "the OAUTHBEARER message")
+    found = match_message(_BEARER_MESSAGE, message, "the OAUTHBEARER message")
     values = [pair.removeprefix("auth=") for pair in found["pairs"].split("\x01") if pair.startswith("auth=")]
     token = re.fullmatch(_BEARER, values[0]) if len(values) == 1 else None
     if token is None:
-        raise malformed("the auth field of the OAUTHBEARER message")
-    return token[1], unescape(found["acts_as"] or "")
+        raise malformed_error("the auth field of the OAUTHBEARER message")
+    return token[1], unescape_username(found["acts_as"] or "")

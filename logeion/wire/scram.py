@@ -12,7 +12,16 @@ import hmac
 from dataclasses import dataclass, field
 
 from .errors import SaslAuthenticationFailedError
-from .sasl import GS2_HEADER, NAME, REPEATS, Conversation, check_acts_as, escape, parse, unescape
+from .sasl import (
+    GS2_HEADER,
+    NAME,
+    REPEATS,
+    Conversation,
+    check_authorization_id,
+    escape_username,
+    match_message,
+    unescape_username,
+)
 
 SHA_256, SHA_512 = "SCRAM-SHA-256", "SCRAM-SHA-512"
 HASHES: dict[str, str] = {SHA_256: "sha256", SHA_512: "sha512"}
@@ -49,18 +58,18 @@ def salted_password(mechanism: str, password: str, salt: bytes, iterations: int)
     return hashlib.pbkdf2_hmac(HASHES[mechanism], password.encode(), salt, iterations)
 
 
-def credential(mechanism: str, salted: bytes, salt: bytes, iterations: int) -> Credential:
+def derive_credential(mechanism: str, salted: bytes, salt: bytes, iterations: int) -> Credential:
     """The credential for a salted password."""
     digest = HASHES[mechanism]
     stored_key = hashlib.new(digest, _client_key(digest, salted)).digest()
     return Credential(salt, stored_key, hmac.digest(salted, b"Server Key", digest), iterations)
 
 
-def scram_client(mechanism: str, user: str, password: str, nonce: str) -> Conversation:
+def scram_client_exchange(mechanism: str, user: str, password: str, nonce: str) -> Conversation:
     """The client's side. ``nonce`` is fresh, random and printable, without a comma: ``secrets.token_urlsafe()``."""
     digest = HASHES[mechanism]
-    first = f"n={escape(user)},r={nonce}"
-    challenge = parse(_SERVER_FIRST, (yield f"n,,{first}".encode()), "the broker's first SCRAM message")
+    first = f"n={escape_username(user)},r={nonce}"
+    challenge = match_message(_SERVER_FIRST, (yield f"n,,{first}".encode()), "the broker's first SCRAM message")
     salt, iterations = base64.b64decode(challenge["salt"]), int(challenge["iterations"])
     if not challenge["nonce"].startswith(nonce) or challenge["nonce"] == nonce:
         raise SaslAuthenticationFailedError("the broker's SCRAM nonce does not continue the client's nonce")
@@ -69,11 +78,13 @@ def scram_client(mechanism: str, user: str, password: str, nonce: str) -> Conver
             f"the broker asks for {iterations} iterations; {ITERATIONS_MIN} to {CLIENT_ITERATIONS_MAX} are allowed"
         )
     salted = salted_password(mechanism, password, salt, iterations)
-    keys = credential(mechanism, salted, salt, iterations)
+    keys = derive_credential(mechanism, salted, salt, iterations)
     final = f"c={_base64(b'n,,')},r={challenge['nonce']}"
     signed = f"{first},{challenge[0]},{final}".encode()
     proof = _xor(_client_key(digest, salted), hmac.digest(keys.stored_key, signed, digest))
-    last = parse(_SERVER_FINAL, (yield f"{final},p={_base64(proof)}".encode()), "the broker's last SCRAM message")
+    last = match_message(
+        _SERVER_FINAL, (yield f"{final},p={_base64(proof)}".encode()), "the broker's last SCRAM message"
+    )
     if last["error"]:
         raise SaslAuthenticationFailedError(f"the broker refused the credentials: {last['error']}")
     if not hmac.compare_digest(base64.b64decode(last["signature"]), hmac.digest(keys.server_key, signed, digest)):
@@ -81,28 +92,28 @@ def scram_client(mechanism: str, user: str, password: str, nonce: str) -> Conver
 
 
 class ScramServer:
-    """The broker's side, from the client's first message on: ``challenge``, then ``verify``."""
+    """The broker's side, from the client's first message on: ``build_challenge``, then ``verify_client_proof``."""
 
     def __init__(self, mechanism: str, first: bytes, nonce: str) -> None:
         self._digest = HASHES[mechanism]
-        self._first = parse(_CLIENT_FIRST, first, "the client's first SCRAM message")
+        self._first = match_message(_CLIENT_FIRST, first, "the client's first SCRAM message")
         self._nonce = self._first["nonce"] + nonce
-        self.user: str = unescape(self._first["user"])
-        check_acts_as(unescape(self._first["acts_as"] or ""), self.user)
+        self.user: str = unescape_username(self._first["user"])
+        check_authorization_id(unescape_username(self._first["acts_as"] or ""), self.user)
 
-    def challenge(self, salt: bytes, iterations: int) -> bytes:
+    def build_challenge(self, salt: bytes, iterations: int) -> bytes:
         """The broker's first message."""
         return f"r={self._nonce},s={_base64(salt)},i={iterations}".encode()
 
-    def verify(self, message: bytes, keys: Credential) -> bytes:
+    def verify_client_proof(self, message: bytes, keys: Credential) -> bytes:
         """Check the client's proof, and return the broker's last message."""
-        final = parse(_CLIENT_FINAL, message, "the client's last SCRAM message")
+        final = match_message(_CLIENT_FINAL, message, "the client's last SCRAM message")
         if base64.b64decode(final["header"]) != self._first["header"].encode():
             raise SaslAuthenticationFailedError("the client's two SCRAM messages have different headers")
         # librdkafka before 2.6.1 writes its own nonce twice. The proof covers the broker's fresh nonce in both forms.
         if final["nonce"] not in (self._nonce, self._first["nonce"] + self._nonce):
             raise SaslAuthenticationFailedError("the client's last SCRAM message has a wrong nonce")
-        challenge = self.challenge(keys.salt, keys.iterations)
+        challenge = self.build_challenge(keys.salt, keys.iterations)
         signed = b",".join((self._first["bare"].encode(), challenge, final["bare"].encode()))
         proof, signature = base64.b64decode(final["proof"]), hmac.digest(keys.stored_key, signed, self._digest)
         if len(proof) != len(signature) or not hmac.compare_digest(

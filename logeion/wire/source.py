@@ -17,7 +17,7 @@ class FunctionSource:
         self._depth = 1
         self._names = 0
 
-    def line(self, text: str) -> None:
+    def add_line(self, text: str) -> None:
         self.lines.append("    " * self._depth + text)
 
     def indent(self) -> None:
@@ -26,12 +26,12 @@ class FunctionSource:
     def dedent(self) -> None:
         self._depth -= 1
 
-    def fresh(self, stem: str) -> str:
+    def new_variable_name(self, stem: str) -> str:
         """A variable name that nothing else uses."""
         self._names += 1
         return f"{stem}{self._names}"
 
-    def constant(self, value: Any, stem: str) -> str:
+    def register_constant(self, value: Any, stem: str) -> str:
         """The name under which the function sees this object."""
         name = next((name for name, known in self.constants.items() if known is value), None)
         if name is None:
@@ -39,11 +39,11 @@ class FunctionSource:
             self.constants[name] = value
         return name
 
-    def layout(self, formats: str) -> struct.Struct:
+    def struct_for_format(self, formats: str) -> struct.Struct:
         """The shared struct.Struct of a format, so that equal groups of fields use one constant."""
         return _LAYOUTS.setdefault(formats, struct.Struct(">" + formats))
 
-    def build(self, signature: str) -> Any:
+    def compile_function(self, signature: str) -> Any:
         """The function, compiled; its source shows up in tracebacks."""
         text = f"def {self.name}{signature}:\n" + "\n".join(self.lines) + "\n"
         filename = f"<wire {self.name}>"

@@ -13,7 +13,7 @@ Span = tuple[int, int, memoryview | None, bool, int, int]
 """One record: offset delta, timestamp, key, whether the value is null, where the key's length stands, the end."""
 
 
-def pages(body: memoryview, header: BatchHeader) -> Iterator[list[Span]]:
+def iter_record_pages(body: memoryview, header: BatchHeader) -> Iterator[list[Span]]:
     """The records of this decompressed body. A page may be empty. Raises ``CorruptMessageError``."""
     walk = RecordWalk(body, header)
     while walk.next_page():
@@ -24,7 +24,7 @@ def pages(body: memoryview, header: BatchHeader) -> Iterator[list[Span]]:
         yield page
 
 
-def begin_record(out: bytearray, timestamp_delta: int, offset_delta: int, rest: int) -> None:
+def write_record_prefix(out: bytearray, timestamp_delta: int, offset_delta: int, rest: int) -> None:
     """Append the start of a record. The ``rest`` bytes from the key's length on must follow."""
     put_varint(out, 1 + _measure_varint(timestamp_delta) + _measure_varint(offset_delta) + rest)
     out.append(0)
@@ -36,13 +36,13 @@ def _measure_varint(value: int) -> int:
     return (value if value >= 0 else ~value).bit_length() // 7 + 1
 
 
-def parts(batch: memoryview, header: BatchHeader) -> Iterator[tuple[memoryview, BatchHeader]]:
+def split_batch_by_page(batch: memoryview, header: BatchHeader) -> Iterator[tuple[memoryview, BatchHeader]]:
     """An uncompressed batch as batches of one page each; any other batch as it is. The records keep their offsets."""
     if header.codec or header.count <= PAGE_ITEMS:
         yield batch, header
         return
     body, begin = batch[HEADER_SIZE : header.size], 0
-    for page in filter(None, pages(body, header)):
+    for page in filter(None, iter_record_pages(body, header)):
         end = page[-1][-1]
         part = pack_batch(replace(header, count=len(page)), body[begin:end])
         begin = end

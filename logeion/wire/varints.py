@@ -13,7 +13,7 @@ TAGS_MAX: Final = 1_024
 _TWO_BYTES: Final = struct.Struct("BB").pack
 
 
-def uvarint(value: int) -> bytes:
+def encode_uvarint(value: int) -> bytes:
     """The bytes of an unsigned varint, seven bits each, low ones first.
 
     >>> uvarint(300).hex()

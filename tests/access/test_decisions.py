@@ -43,7 +43,7 @@ def one_set(seed: int) -> list[tuple[str, int | None]]:
         asked = rule.principal, rule.host, rule.operation, rule.resource_type
         steps.append(("may", rule, authorizer.allows(*asked, rule.name)))
         if number < 4:
-            steps.append(("some", rule, authorizer.allows_some(*asked)))
+            steps.append(("some", rule, authorizer.allows_any_resource(*asked)))
             pattern = pick((1, rule.resource_type)), pick((1, 2, 3, 4)), pick((None, rule.name, rule.name))
             entry = (
                 pick((None, rule.principal)),
@@ -52,7 +52,7 @@ def one_set(seed: int) -> list[tuple[str, int | None]]:
                 pick((1, 1, 2, 3)),
             )
             selection = AclFilter(*pattern, *entry)
-            steps.append(("count", selection, len(selection.select(image))))
+            steps.append(("count", selection, len(selection.matching_acls(image))))
     lines = [(" ".join(map(str, (verb, *msgspec.structs.astuple(what)))), ours) for verb, what, ours in steps]
     return [(f"new {is_open}", None), *lines]
 

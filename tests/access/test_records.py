@@ -42,8 +42,8 @@ def codes(world: World, *records: SecurityRecord) -> list[int]:
 def test_a_snapshot_keeps_all_three_and_no_text_shows_a_key() -> None:
     world = World(1)
     assert codes(world, *RECORDS) == [0, 0, 0]
-    again = MetadataImage().restored(read_records(pack_snapshot(world.image.records(), 0)))
-    assert list(again.security.records()) == RECORDS
+    again = MetadataImage().build_from_snapshot(read_records(pack_snapshot(world.image.snapshot_records(), 0)))
+    assert list(again.security.snapshot_records()) == RECORDS
     assert again.security.size == world.image.security.size > 0
     assert "secret" not in repr(world.log)
 
@@ -54,7 +54,7 @@ def test_a_repeated_change_writes_nothing_and_removals_leave_nothing() -> None:
     length = len(world.log)
     assert codes(world, *RECORDS) == [0, 0, 0] and len(world.log) == length
     assert world.ask(m.DeleteAcls(filters=[EVERY_ACL] * 2)).deleted == [[ACL], [ACL]] and len(world.log) == length + 1
-    assert codes(world, *map(SecurityImage().present, RECORDS)) == [0, 0, 0]
+    assert codes(world, *map(SecurityImage().current_record, RECORDS)) == [0, 0, 0]
     assert vars(world.image.security) | {"version": 0} == vars(SecurityImage())
 
 
@@ -86,7 +86,11 @@ def test_a_full_image_takes_only_removals(monkeypatch: pytest.MonkeyPatch) -> No
     world = World(1)
     codes(world, RECORDS[0])
     monkeypatch.setattr(security, "BYTES_MAX", world.image.security.size)
-    assert codes(world, RECORDS[1], SecurityImage().present(RECORDS[0]), RECORDS[1]) == [Code.POLICY_VIOLATION, 0, 0]
+    assert codes(world, RECORDS[1], SecurityImage().current_record(RECORDS[0]), RECORDS[1]) == [
+        Code.POLICY_VIOLATION,
+        0,
+        0,
+    ]
 
 
 @pytest.mark.parametrize("limit", ["SCANNED_MAX", "DELETED_BYTES_MAX"])
@@ -121,28 +125,28 @@ def test_the_most_specific_quota_applies_and_decides_who_shares_it() -> None:
     table = {entity: {"rate": rank} for rank, entity in enumerate(order, 1)}
     for entity in order:
         buckets = quotas.Buckets()
-        own = buckets.of_client(table, "rate", "ada", "shop")
-        assert (own is buckets.of_client(table, "rate", "bob", "shop")) == ("user" not in dict(entity))
-        assert (own is buckets.of_client(table, "rate", "ada", "till")) == ("client-id" not in dict(entity))
-        assert buckets.of_client(table, "another", "ada", "shop") is None
+        own = buckets.bucket_for_client(table, "rate", "ada", "shop")
+        assert (own is buckets.bucket_for_client(table, "rate", "bob", "shop")) == ("user" not in dict(entity))
+        assert (own is buckets.bucket_for_client(table, "rate", "ada", "till")) == ("client-id" not in dict(entity))
+        assert buckets.bucket_for_client(table, "another", "ada", "shop") is None
         assert own.rate == table.pop(entity)["rate"]
 
 
 def test_a_client_that_obeys_its_pauses_gets_its_rate_and_one_burst() -> None:
     bucket, now = quotas.Bucket(1000, 1.0), 500.0
     for _ in range(100):
-        bucket.take(110, now)
+        bucket.consume(110, now)
         now = max(now, bucket.free_at)
     assert now == pytest.approx(510)
 
 
 def test_refused_connections_do_not_count() -> None:
     table, buckets = {(("ip", None),): {"connection_creation_rate": 2.0}}, quotas.Buckets()
-    assert [sum(buckets.admits(table, "::1", now) for _ in range(99)) for now in (0, 1, 2)] == [20, 2, 2]
+    assert [sum(buckets.try_admit_connection(table, "::1", now) for _ in range(99)) for now in (0, 1, 2)] == [20, 2, 2]
 
 
 def test_an_authorizer_that_a_thread_makes_during_a_change_does_not_fit_afterwards(monkeypatch) -> None:
     image, made = SecurityImage(), []
-    monkeypatch.setattr(image, "growth", lambda record: made.append(Authorizer(image, (), False)) or 0)
+    monkeypatch.setattr(image, "size_change", lambda record: made.append(Authorizer(image, (), False)) or 0)
     image.apply(AclChanged(acl=ACL))
-    assert not made[0].fits(image)
+    assert not made[0].is_current_for(image)

@@ -9,18 +9,20 @@ from unittest.mock import Mock
 import pytest
 
 from logeion.actors.gateway.access.guards import open_to_all
-from logeion.actors.gateway.dispatch import ApiRow, api_rows, served
+from logeion.actors.gateway.dispatch import ApiRow, build_api_table, handlers_by_api_key
 from logeion.wire.apis import APIS
 from tests.access.table import RECORD, administration, table
 from tests.harness.broker import Broker
 
 KAFKA = json.loads(RECORD.read_text())
-ROWS = api_rows(*[Mock()] * 6)
+ROWS = build_api_table(*[Mock()] * 6)
 OPEN, GUARDED = Mock(access=None), Mock()
 
 
 def test_every_api_has_a_rule_and_a_row_in_the_table() -> None:
-    assert served(GUARDED, ROWS).keys() == served(OPEN, ROWS).keys(), "add a rule in actors/gateway/dispatch.py"
+    assert handlers_by_api_key(GUARDED, ROWS).keys() == handlers_by_api_key(OPEN, ROWS).keys(), (
+        "add a rule in actors/gateway/dispatch.py"
+    )
     asked = {question.split()[0] for question in KAFKA["table"]}
     assert asked == {api.name for api in APIS.values() if api.advertised}, "add a request to questions.py"
 
@@ -28,7 +30,7 @@ def test_every_api_has_a_rule_and_a_row_in_the_table() -> None:
 def test_an_api_without_a_rule_is_not_served() -> None:
     rows = ROWS | {name: ApiRow(ROWS[name].handler) for name in ("DeleteTopics", "Produce")}
     rows["Fetch"] = ApiRow(ROWS["Fetch"].handler, open_to_all)  # no rule can stand before this handler
-    assert served(OPEN, rows).keys() - served(GUARDED, rows).keys() == {0, 1, 20}
+    assert handlers_by_api_key(OPEN, rows).keys() - handlers_by_api_key(GUARDED, rows).keys() == {0, 1, 20}
 
 
 @pytest.mark.second_tier

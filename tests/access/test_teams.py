@@ -37,7 +37,9 @@ def check(broker, topic):
     async def ask():
         warnings = []
         async with logeion.aio.connect(broker.bootstrap) as client:
-            return await redrive_harms.harms_of(client.cluster, "queue", [topic], warnings.append), warnings
+            return await redrive_harms.find_redrive_side_effects(
+                client.cluster, "queue", [topic], warnings.append
+            ), warnings
 
     return asyncio.run(ask())
 
@@ -101,7 +103,7 @@ def test_the_broker_tells_idle_hidden_readers_from_active_ones(monkeypatch, most
     async def topic_of_its_name(cluster, groups, name, deadline):
         return {name}
 
-    monkeypatch.setattr(hidden_readers, "_find_topics", topic_of_its_name)
+    monkeypatch.setattr(hidden_readers, "_find_group_topics", topic_of_its_name)
     monkeypatch.setattr(hidden_readers, "IDLE_MAX", most)
     rights = SimpleNamespace(allows=lambda operation, kind, name: kind == TOPIC)
     entries = [m.GroupEntry(group="a"), m.GroupEntry(group="b", idle=True)]

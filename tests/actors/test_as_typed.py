@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.actors.settings.loading import keys, load
+from logeion.actors.settings.loading import all_setting_keys, load
 from logeion.errors import ConfigError
-from logeion.spelling import table
+from logeion.spelling import parse_key_value_pairs
 from tests.harness.in_process import run
 
 
@@ -96,10 +96,10 @@ WORD = st.text("ab.1-", min_size=1)
 
 @given(st.dictionaries(WORD, st.lists(WORD).map(",".join), min_size=1), st.sampled_from(["{}={}", " {} = [{}] "]))
 def test_any_table_of_lists_is_read_back(values, form):
-    assert table(",".join(form.format(*pair) for pair in values.items())) == values
+    assert parse_key_value_pairs(",".join(form.format(*pair) for pair in values.items())) == values
 
 
-@given(st.sampled_from(keys()), st.text('a1:/,;=[]"~@ \\'))
+@given(st.sampled_from(all_setting_keys()), st.text('a1:/,;=[]"~@ \\'))
 def test_any_text_is_read_or_refused(key, text):
     try:
         load(None, {variable(".".join(key)): text})

@@ -6,9 +6,9 @@ import logging
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.backoff import Backoff, pause_s
+from logeion.actors.backoff import Backoff, backoff_delay_s
 from logeion.actors.component import Component, handles
-from logeion.actors.lanes.lane import LaneListener, RefusedError, dial, introduce
+from logeion.actors.lanes.lane import LaneListener, RefusedError, dial, set_process_hello
 from logeion.wire.errors import InvalidRequestError
 
 
@@ -31,10 +31,10 @@ class RudeClerk(Clerk):
 def talk(tmp_path, kind, conversation):
     async def main():
         loop = asyncio.get_running_loop()
-        introduce(m.Hello(actor="clerk/1", kind="clerk", pid=1, node=1, incarnation=1))
+        set_process_hello(m.Hello(actor="clerk/1", kind="clerk", pid=1, node=1, incarnation=1))
         clerk = kind(loop)
         clerk.gate = asyncio.Event()
-        listener = LaneListener(loop, tmp_path / "clerk.sock", clerk.accept)
+        listener = LaneListener(loop, tmp_path / "clerk.sock", clerk.accept_lane)
         lane = await dial(loop, listener.path)
         try:
             return await conversation(clerk, lane)
@@ -96,7 +96,7 @@ def test_a_failed_task_reaches_the_loop_while_it_is_still_referenced_and_a_cance
 
 def test_pauses_double_up_to_the_longest_and_begin_again():
     backoff = Backoff(0.1, 0.5)
-    assert [backoff.next() for _ in range(5)] == [0.1, 0.2, 0.4, 0.5, 0.5]
+    assert [backoff.next_delay_s() for _ in range(5)] == [0.1, 0.2, 0.4, 0.5, 0.5]
     backoff.reset()
-    assert backoff.next() == 0.1
-    assert pause_s(10**6, 0.1, 0.5) == 0.5
+    assert backoff.next_delay_s() == 0.1
+    assert backoff_delay_s(10**6, 0.1, 0.5) == 0.5

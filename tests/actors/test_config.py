@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from logeion.actors.settings.addresses import parse_address, show_address
+from logeion.actors.settings.addresses import format_address, parse_address
 from logeion.actors.settings.config import Config
-from logeion.actors.settings.loading import keys, load
+from logeion.actors.settings.loading import all_setting_keys, load
 from logeion.cli.main import cli as root
 from logeion.errors import ConfigError
 
@@ -38,7 +38,7 @@ def test_the_number_of_spares_of_earlier_releases_is_accepted(tmp_path: Path) ->
 
 
 def test_every_setting_has_an_origin() -> None:
-    assert load().origins == {f"{section}.{key}": "default" for section, key in keys()}
+    assert load().origins == {f"{section}.{key}": "default" for section, key in all_setting_keys()}
 
 
 def test_settings_travel_as_bytes() -> None:
@@ -134,7 +134,7 @@ def test_a_setting_with_other_underscores_is_refused_with_the_right_name(name: s
 
 
 def test_no_two_settings_differ_by_underscores_only() -> None:
-    assert len({(section + key).replace("_", "") for section, key in keys()}) == len(keys())
+    assert len({(section + key).replace("_", "") for section, key in all_setting_keys()}) == len(all_setting_keys())
 
 
 @pytest.mark.parametrize(
@@ -173,7 +173,7 @@ def test_variables_have_lists_and_booleans() -> None:
 )
 def test_addresses_are_host_and_port(text: str, host: str, port: int) -> None:
     assert parse_address(text, 5) == (host, port)
-    assert parse_address(show_address(host, port), 0) == (host, port)
+    assert parse_address(format_address(host, port), 0) == (host, port)
 
 
 @pytest.mark.parametrize("text", ["", ":1", "h:x", "h:65536", "[::1", "[::1]7"])

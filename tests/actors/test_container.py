@@ -15,13 +15,13 @@ from logeion.actors.gateway.port.passwords import Passwords
 from logeion.actors.lanes.bind import bind
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.settings import container
-from logeion.actors.settings.addresses import advertised
+from logeion.actors.settings.addresses import advertised_host_port
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.container import VOLUME
 from logeion.actors.storage import identity
 from logeion.actors.tree import command, image_directory, image_settings, options
 from logeion.actors.tree.image_settings import mark_directory
-from logeion.actors.tree.secured import doubts
+from logeion.actors.tree.secured import security_warnings
 from logeion.cli.node.up import up
 from logeion.console import probe
 from logeion.wire.errors import ConfigError
@@ -52,7 +52,7 @@ def start(volume, monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr(os, "access", lambda path, mode: writable or mode != os.W_OK or str(path) in mounts)
             patch.setattr(os.path, "ismount", lambda path: str(path) in ("/", "/tmp", str(volume), *mounts))
-            patch.setattr(command, "run", lambda flags: loaded.append(options.settings(flags)))
+            patch.setattr(command, "run", lambda flags: loaded.append(options.load_settings(flags)))
             CliRunner().invoke(up, words, env=variables, catch_exceptions=False)
         return loaded[0]
 
@@ -61,7 +61,7 @@ def start(volume, monkeypatch):
 
 def places(loaded):
     config = loaded.config
-    return config.node.data_dir, config.listeners.bind, advertised(config.listeners.all()[0])
+    return config.node.data_dir, config.listeners.bind, advertised_host_port(config.listeners.all()[0])
 
 
 @pytest.mark.parametrize("words", [OWN, ["--registry-port", "8081"]])
@@ -89,7 +89,7 @@ def test_a_command_with_a_directory_of_its_own_keeps_it_and_opens_no_port(start,
 
 def test_a_node_of_a_cluster_gets_only_the_directory(volume, monkeypatch):
     monkeypatch.setattr(os, "access", lambda path, mode: False)
-    config = options.settings(options.Options(guarded=True)).config
+    config = options.load_settings(options.Options(guarded=True)).config
     assert (config.node.data_dir, config.listeners) == (str(volume), Config().listeners)
 
 
@@ -100,7 +100,7 @@ def test_an_upgrade_keeps_the_data_that_the_earlier_image_wrote_despite_the_vari
     assert not start(OWN, LOGEION_NODE__DATA_DIR=f"{volume}/").warnings
 
 
-KAFKAS, OURS = "version=1\nnode.id=1\n", identity.text(identity.Identity(node=1, directory_id="a"))
+KAFKAS, OURS = "version=1\nnode.id=1\n", identity.format_properties(identity.Identity(node=1, directory_id="a"))
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ def test_only_the_image_takes_a_users_file_that_all_can_read(volume, monkeypatch
     with pytest.raises(ConfigError, match="open to all"):
         Passwords(str(users))
     users.chmod(0o444)
-    assert Passwords(str(users)).account(MetadataImage(), "ann").accepts("secret")
+    assert Passwords(str(users)).find_account(MetadataImage(), "ann").verify_password("secret")
     monkeypatch.delenv(VOLUME)
     with pytest.raises(ConfigError, match="open to all"):
         Passwords(str(users))
@@ -154,18 +154,18 @@ def test_only_the_image_takes_a_users_file_that_all_can_read(volume, monkeypatch
 
 def test_the_health_check_finds_the_node_that_has_stayed_in_the_images_volume(volume, monkeypatch):
     (volume / "run").mkdir()
-    probe.note_address(volume, "http://127.0.0.1:1")
+    probe.write_address_file(volume, "http://127.0.0.1:1")
     monkeypatch.setenv("LOGEION_NODE__DATA_DIR", str(volume / "empty"))
     monkeypatch.setattr(probe.http_client, "request", lambda *arguments, tls: SimpleNamespace(status=200))
-    assert probe.trouble(str(volume)) == ""
+    assert probe.why_not_ready(str(volume)) == ""
 
 
 def test_the_health_check_finds_the_node_in_kafkas_volume(volume, tmp_path, monkeypatch):
     (tmp_path / "logeion/run").mkdir(parents=True)
-    probe.note_address(tmp_path / "logeion", "http://127.0.0.1:1")
+    probe.write_address_file(tmp_path / "logeion", "http://127.0.0.1:1")
     monkeypatch.setenv("KAFKA_LOG_DIRS", str(tmp_path))
     monkeypatch.setattr(probe.http_client, "request", lambda *arguments, tls: SimpleNamespace(status=200))
-    assert probe.trouble(str(volume)) == ""
+    assert probe.why_not_ready(str(volume)) == ""
 
 
 @pytest.mark.parametrize(("text", "bound"), [("", "0.0.0.0"), ("ü..a", "0.0.0.0"), ("127.0.0.1", "127.0.0.1")])
@@ -248,10 +248,10 @@ def test_kafkas_security_opens_no_listener_and_is_a_warning_until_ours_replaces_
     for name, text in (SERVICE | changes).items():
         monkeypatch.setenv(name, text)
     loaded = start(OWN)
-    [warning] = doubts(loaded.config)
+    [warning] = security_warnings(loaded.config)
     assert list_listeners(loaded) == [DEFAULT] and "admits everybody at port 9092" in warning
     assert "hunter2" not in f"{warning} {loaded.warnings}"
-    assert not list(doubts(start(OWN, LOGEION_LISTENERS__PROTOCOL="SASL_PLAINTEXT").config))
+    assert not list(security_warnings(start(OWN, LOGEION_LISTENERS__PROTOCOL="SASL_PLAINTEXT").config))
 
 
 def test_each_valid_topic_default_applies_below_our_own(start):
@@ -299,10 +299,10 @@ def test_a_volume_on_the_containers_file_system_is_used_and_a_later_serve_keeps_
     monkeypatch.setattr(image_directory.host, "read_mount_points", lambda: {str(used.parent)})
     assert start(OWN, writable=True).config.node.data_dir == str(used)
     monkeypatch.setattr(os, "access", lambda path, mode: path != ".")
-    assert options.settings(options.Options(guarded=True)).config.node.data_dir == str(volume)
+    assert options.load_settings(options.Options(guarded=True)).config.node.data_dir == str(volume)
     used.mkdir(parents=True)
     (used / identity.NAME).write_text(OURS)
-    assert options.settings(options.Options(guarded=True)).config.node.data_dir == str(used)
+    assert options.load_settings(options.Options(guarded=True)).config.node.data_dir == str(used)
 
 
 def test_a_taken_port_of_kafkas_gets_a_warning_at_the_start_but_not_beside_the_running_node(start, monkeypatch):
@@ -332,7 +332,7 @@ def test_a_mounted_file_of_kafkas_gets_a_warning_and_its_security_counts(
     loaded = start(OWN)
     assert "server.properties has no effect" in loaded.warnings[-1]
     assert (list_listeners(loaded) == [DEFAULT]) == is_secured
-    assert any("security of server.properties" in warning for warning in doubts(loaded.config)) == is_secured
+    assert any("security of server.properties" in warning for warning in security_warnings(loaded.config)) == is_secured
 
 
 def test_bitnamis_default_listener_does_not_advertise_the_loopback_address(start):

@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.actors.settings import hints
-from logeion.actors.settings.addresses import advertised
-from logeion.actors.settings.kafka_names import KAFKA_SETTINGS, equivalent
-from logeion.actors.settings.loading import keys, load
+from logeion.actors.settings.addresses import advertised_host_port
+from logeion.actors.settings.kafka_names import KAFKA_SETTINGS, find_equivalent
+from logeion.actors.settings.loading import all_setting_keys, load
 from logeion.actors.storage import compaction, upkeep
 from logeion.actors.tree import command, options
 from logeion.cli.main import cli
@@ -25,15 +25,15 @@ from tests.harness.tools import ROOT
 
 
 def test_the_table_names_only_settings_that_exist():
-    own = {f"{section}.{key}" for section, key in keys()}
+    own = {f"{section}.{key}" for section, key in all_setting_keys()}
     assert {row.ours for row in KAFKA_SETTINGS.values()} <= {"", *own, *TOPIC_CONFIGS}
-    assert f"{compaction.CHECK_S:g} seconds" in equivalent("log.cleaner.backoff.ms").note
-    assert f"{upkeep.RETENTION_CHECK_S / 60:g} minutes" in equivalent("log.retention.check.interval.ms").note
+    assert f"{compaction.CHECK_S:g} seconds" in find_equivalent("log.cleaner.backoff.ms").note
+    assert f"{upkeep.RETENTION_CHECK_S / 60:g} minutes" in find_equivalent("log.retention.check.interval.ms").note
 
 
 def test_a_brokers_name_on_a_topic_leads_to_its_own_topic_setting():
     for name, key in BROKER_NAMES.items():
-        assert key not in TOPIC_CONFIGS or hints.for_topic(name, "1") == f"; did you mean {key}?"
+        assert key not in TOPIC_CONFIGS or hints.topic_setting_hint(name, "1") == f"; did you mean {key}?"
 
 
 @pytest.mark.parametrize(
@@ -79,9 +79,9 @@ def test_kafkas_name_in_a_nodes_file_is_refused_with_ours(tmp_path, text, hint):
 
 @given(st.sampled_from(list(KAFKA_SETTINGS)) | st.text(), st.none() | st.text())
 def test_any_name_and_value_get_an_answer(name, value):
-    assert hints.unknown_topic_config(name, value).startswith("Unknown topic config name: ")
-    said = hints.for_running_broker(name, value, of_node=False)
-    assert "LOGEION_" not in said or equivalent(name).ours
+    assert hints.format_unknown_topic_config(name, value).startswith("Unknown topic config name: ")
+    said = hints.dynamic_broker_config_hint(name, value, of_node=False)
+    assert "LOGEION_" not in said or find_equivalent(name).ours
 
 
 def test_one_warning_names_the_variables_of_brokers_and_shows_no_password():
@@ -111,9 +111,9 @@ def test_the_images_command_advertises_what_the_manuals_compose_file_says(monkey
     (compose,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/recipes/replace-kafka.md").read_text(), re.DOTALL)
     loaded = []
     monkeypatch.setenv("LOGEION_IMAGE_VOLUME", "/var/lib/logeion")
-    monkeypatch.setattr(command, "run", lambda flags: loaded.append(options.settings(flags)))
+    monkeypatch.setattr(command, "run", lambda flags: loaded.append(options.load_settings(flags)))
     for variables in ({"LOGEION_LISTENERS__PORT": "1"}, yaml.safe_load(compose)["services"]["kafka"]["environment"]):
         texts = {name: str(value) for name, value in variables.items()}
         assert CliRunner().invoke(up, json.loads(words)[1:], env=texts, **cli.context_settings).exit_code == 0
-    told = [list(map(advertised, each.config.listeners.all())) for each in loaded]
+    told = [list(map(advertised_host_port, each.config.listeners.all())) for each in loaded]
     assert told == [["127.0.0.1:1"], ["localhost:9092", "kafka:19092"]]

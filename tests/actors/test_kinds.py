@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.kinds import KINDS, ActorId, restart_table
+from logeion.actors.kinds import KINDS, ActorId, format_restart_table
 from logeion.actors.lanes.blocking_lane import BlockingLane
 from logeion.actors.settings.log_levels import LOGGERS
 from tests.harness.broker import ANSWER_S, running_broker, until
@@ -55,8 +55,8 @@ def test_a_new_kind_is_listed_logged_restarted_and_counted(
 
         with BlockingLane(broker.data / "run/clock.sock", "test") as lane:
             question = m.FindOffset(epoch=0, timestamp=-1)
-            until(lambda: lane.ask(question, itertools.repeat(ANSWER_S)).offset > 2, ANSWER_S, "the clock ticks")
-            assert lane.ask(m.Done(), itertools.repeat(ANSWER_S)).reason == f"{actor} does not answer Done"
+            until(lambda: lane.request(question, itertools.repeat(ANSWER_S)).offset > 2, ANSWER_S, "the clock ticks")
+            assert lane.request(m.Done(), itertools.repeat(ANSWER_S)).reason == f"{actor} does not answer Done"
 
         assert f"{actor} ticks" not in broker.log.read_text()
         assert admin.alter(LOGGER, "1", ("clock", SET, "DEBUG")) == 0
@@ -94,7 +94,7 @@ def test_the_loggers_keep_their_names_which_the_metadata_log_stores() -> None:
 
 
 def test_the_manual_shows_the_restart_rule_of_every_kind() -> None:
-    table = restart_table()
+    table = format_restart_table()
     assert table in ARCHITECTURE, table
     assert all(f"`{kind}`" in table for kind in KINDS)
 

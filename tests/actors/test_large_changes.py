@@ -20,7 +20,7 @@ from logeion.actors.rules import topic_patterns
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.sections import GroupsSection
 from logeion.wire.batch import read_header
-from logeion.wire.records import batch_records
+from logeion.wire.records import decode_batch_records
 from tests.actors.coordinator.test_service import APPENDED, serving
 from tests.actors.gateway.gateway_world import ORDERS, partition
 
@@ -31,7 +31,10 @@ async def test_many_acls_are_applied_in_steps_and_before_the_next_commit(tmp_pat
     gateway.cluster.system.pacer.turn_s = 0
     acls = [AclChanged(acl=Acl(2, 3, f"t{number}", "User:u", "*", 3, 3)) for number in range(1_000)]
     topics = gateway.cluster.system.metadata
-    for take, follower in ((Dialler(gateway, tmp_path)._take, gateway.cluster), (topics._take, topics)):
+    for take, follower in (
+        (Dialler(gateway, tmp_path)._on_metadata_commit, gateway.cluster),
+        (topics._on_metadata_records, topics),
+    ):
         take(m.Committed(offset=0, next_offset=1_000, records=acls))
         take(m.Committed(offset=1_000, next_offset=1_001, records=[AclChanged(acl=acls[-1].acl, removed=True)]))
         seen = set()
@@ -51,8 +54,8 @@ async def test_a_large_topic_is_decoded_in_steps_and_shown_whole(tmp_path: Path,
     message = m.decode(m.encode(message))
     assert len(message.records) == 500 and len(message.packed) == 3
     topics = gateway.cluster.system.metadata
-    topics._take(message)
-    Dialler(gateway, tmp_path)._take(message)
+    topics._on_metadata_records(message)
+    Dialler(gateway, tmp_path)._on_metadata_commit(message)
     seen = []
     while not gateway.cluster.applied:
         seen.append(gateway.cluster.image.partition_count)
@@ -74,7 +77,9 @@ async def test_a_large_commit_is_one_batch_and_no_answer_overtakes_it() -> None:
             await asyncio.sleep(0.001)
     [call] = lanes.partition.call.call_args_list
     batch = memoryview(call.args[1][0])
-    assert [record.offset for record in batch_records(batch, read_header(batch), max_bytes=1 << 20)] == [*range(5_050)]
+    assert [record.offset for record in decode_batch_records(batch, read_header(batch), max_bytes=1 << 20)] == [
+        *range(5_050)
+    ]
     assert not lanes.gateway.reply.called
     call.kwargs["on_reply"](APPENDED)
     assert [call.args[0] for call in lanes.gateway.reply.call_args_list] == [0, 1]
@@ -83,8 +88,8 @@ async def test_a_large_commit_is_one_batch_and_no_answer_overtakes_it() -> None:
 def test_a_pattern_that_was_matched_ahead_costs_the_decision_no_match(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = GroupMachine("g", GroupsSection())
     machine.topics = {f"t{number}": (f"{number:032}", 1) for number in range(100)}
-    assert len([*machine.match_ahead(machine.topics, "t1.")]) == 100
-    monkeypatch.setattr(topic_patterns, "compiled", Mock(side_effect=AssertionError))
+    assert len([*machine.prematch_topic_patterns(machine.topics, "t1.")]) == 100
+    monkeypatch.setattr(topic_patterns, "compile_pattern", Mock(side_effect=AssertionError))
     join = m.ConsumerHeartbeat(
         group="g",
         member_id="a",

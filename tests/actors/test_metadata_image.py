@@ -76,8 +76,8 @@ def test_a_snapshot_and_the_records_after_it_are_as_good_as_all_records(history:
     half = len(history) // 2
     first = md.MetadataImage()
     first.apply_all(history[:half])
-    travelled = msgspec.msgpack.decode(msgspec.msgpack.encode(first.records()), type=list[md.MetadataRecord])
-    second = md.MetadataImage().restored(travelled)
+    travelled = msgspec.msgpack.decode(msgspec.msgpack.encode(first.snapshot_records()), type=list[md.MetadataRecord])
+    second = md.MetadataImage().build_from_snapshot(travelled)
     second.apply_all(history[half:])
 
     def shown(image: md.MetadataImage) -> object:
@@ -116,7 +116,7 @@ def test_whatever_changes_a_topic_changes_its_version() -> None:
     image.apply(partition_record("1" * 32, 0, [1]))
     seen.append(image.topics["1" * 32].changed)
     assert seen == sorted(set(seen))
-    again = image.restored(image.records())
+    again = image.build_from_snapshot(image.snapshot_records())
     assert again.topics["1" * 32].changed > seen[-1], "nothing cached from before a snapshot may be used after it"
 
 
@@ -138,23 +138,23 @@ def test_what_is_wrong_with_partitions_is_found() -> None:
     def numbers(states: list[md.PartitionChanged]) -> list[int]:
         return [state.partition for state in states]
 
-    assert numbers(image.under_replicated()) == [1, 2, 3]
-    assert numbers(image.under_min_isr()) == [2, 3]
-    assert numbers(image.offline()) == [3]
-    assert numbers(image.reassigning()) == [4]
+    assert numbers(image.under_replicated_partitions()) == [1, 2, 3]
+    assert numbers(image.under_min_isr_partitions()) == [2, 3]
+    assert numbers(image.offline_partitions()) == [3]
+    assert numbers(image.reassigning_partitions()) == [4]
     image.apply(md.ConfigChanged(resource="topic", name="a", key="min.insync.replicas", value="1"))
-    assert numbers(image.under_min_isr()) == [3]
-    assert image.min_isr("a") == 1 and not image.unclean_election("a")
+    assert numbers(image.under_min_isr_partitions()) == [3]
+    assert image.min_isr("a") == 1 and not image.allows_unclean_election("a")
     assert image.topic_config("a", "retention.ms") == "604800000"
 
 
 def test_a_snapshot_leads_back_if_it_is_older_or_of_another_cluster() -> None:
     image = md.MetadataImage()
-    assert not image.goes_back(0, 0, [])
+    assert not image.is_stale_snapshot(0, 0, [])
     image.apply_all(first := [md.ClusterCreated(cluster_id="ours"), md.ProducerIdsReserved(next_id=3)])
-    assert not image.goes_back(2, 2, first) and not image.goes_back(2, 9, first)
-    assert image.goes_back(2, 1, first) and image.goes_back(2, 0, [])
-    assert image.goes_back(2, 9, [md.ClusterCreated(cluster_id="theirs")]) and image.goes_back(2, 9, [])
+    assert not image.is_stale_snapshot(2, 2, first) and not image.is_stale_snapshot(2, 9, first)
+    assert image.is_stale_snapshot(2, 1, first) and image.is_stale_snapshot(2, 0, [])
+    assert image.is_stale_snapshot(2, 9, [md.ClusterCreated(cluster_id="theirs")]) and image.is_stale_snapshot(2, 9, [])
 
 
 @pytest.mark.second_tier
@@ -169,9 +169,9 @@ def test_what_is_counted_is_what_is_there(history: list[md.MetadataRecord]) -> N
 def test_a_name_is_found_by_what_metrics_make_of_it() -> None:
     image = md.MetadataImage()
     image.apply(md.TopicCreated(topic_id="1" * 32, name="a.b_c"))
-    assert image.same_in_metrics("a_b.c") == "a.b_c" and image.same_in_metrics("a-b.c") is None
+    assert image.colliding_topic_name("a_b.c") == "a.b_c" and image.colliding_topic_name("a-b.c") is None
     image.apply(md.TopicDeleted(topic_id="1" * 32))
-    assert image.same_in_metrics("a_b.c") is None
+    assert image.colliding_topic_name("a_b.c") is None
 
 
 def test_partitions_on_the_same_nodes_share_their_lists() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors.rules import topic_patterns
-from logeion.actors.rules.topic_patterns import Patterns, compiled
+from logeion.actors.rules.topic_patterns import Patterns, compile_pattern
 from logeion.wire import errors
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver, beat
 
@@ -23,7 +23,7 @@ from tests.actors.coordinator.test_machine import TOPIC_ID, Driver, beat
 def test_a_pattern_has_the_syntax_of_re2_and_matches_whole_names(
     pattern: str, matches: set[str], does_not: set[str]
 ) -> None:
-    assert Patterns().matching(pattern, matches | does_not) == matches
+    assert Patterns().matching_topics(pattern, matches | does_not) == matches
 
 
 @pytest.mark.parametrize("pattern", ["(", "(?=a)", r"(a)\1", "[b-a]", "a" * 40_000, "(a{1000}){1000}", "\ud800"])
@@ -38,12 +38,12 @@ def test_a_member_whose_pattern_an_older_release_took_stays_with_its_other_topic
     group.ask(beat("a", 0))
     member = group.machine.membership.members["a"]  # type: ignore[union-attr]
     member.subscribed_regex = "(?=t).*"
-    group.take(group.machine.topics_changed({"t": (TOPIC_ID, 4), "tea": ("2" * 32, 1)}, group.now()))
+    group.take(group.machine.on_topics_changed({"t": (TOPIC_ID, 4), "tea": ("2" * 32, 1)}, group.now()))
     assert group.ask(beat("a", 1)).code == 0
 
 
 def test_a_pattern_that_would_backtrack_for_ever_is_answered() -> None:
-    worst = compiled("(x+x+)+y" * 20)
+    worst = compile_pattern("(x+x+)+y" * 20)
     assert worst.fullmatch("x" * 249) is None
 
 
@@ -55,13 +55,13 @@ def test_a_topic_is_matched_once_however_often_the_group_looks(monkeypatch: pyte
             looked.append(name)
             return True
 
-    monkeypatch.setattr(topic_patterns, "compiled", lambda pattern: Counting())
+    monkeypatch.setattr(topic_patterns, "compile_pattern", lambda pattern: Counting())
     seen = Patterns()
     names = [f"t{n}" for n in range(100)]
     for _ in range(5):
-        assert len(seen.matching("t.*", list(names))) == 100
-    seen.matching("t.*", [*names, "new"])
+        assert len(seen.matching_topics("t.*", list(names))) == 100
+    seen.matching_topics("t.*", [*names, "new"])
     assert len(looked) == 101
-    seen.keep([])
-    seen.matching("t.*", names[:1])
+    seen.retain_only([])
+    seen.matching_topics("t.*", names[:1])
     assert len(looked) == 102, "forgotten with its last member"

@@ -20,7 +20,7 @@ def test_it_gives_what_a_list_would_also_when_the_clock_goes_back(most: int) -> 
         plain.append((number - chance.randrange(40), f"line {number} ü"))
         recent.add(*plain[-1])
         first = number - chance.randrange(150)
-        assert recent.since(first) == [text for at, text in plain[-most:] if at >= first]
+        assert recent.items_since(first) == [text for at, text in plain[-most:] if at >= first]
 
 
 def test_a_thousand_log_lines_take_less_than_30_kb() -> None:

@@ -56,13 +56,15 @@ def test_what_is_accepted_can_be_read_by_all_who_work_with_it(resource: str) -> 
 def check(image: MetadataImage, topic_id: str) -> None:
     """Do what the processes of this node do with its settings."""
     LogConfig.from_topic(image.topic_configs("t"))
-    elections.rules_of(image, topic_id)
+    elections.election_rules(image, topic_id)
     topic = image.topics[topic_id]
-    throttles.throttle_of(image, topic, topic.partitions[0], image.node or 0, throttles.shares(image))
+    throttles.replica_throttle_rate(
+        image, topic, topic.partitions[0], image.node or 0, throttles.count_throttled_replicas(image)
+    )
     settings_for(GroupsSection(), image.configs_of(GROUP, "g"))
     for key in ("max.connections", "max.connections.per.ip"):
         assert int(image.broker_config(key) or 1) > 0
-    for level in log_levels.effective("info", image.configs_of(LOGGER, str(image.node))).values():
+    for level in log_levels.effective_levels("info", image.configs_of(LOGGER, str(image.node))).values():
         assert level in log_levels.LEVELS
     rows = topic_rows(image, image.configs_of(TOPIC, "t")) + group_rows(image, "g", GroupsSection())
     rows += client_metrics_rows(image, "all") + logger_rows(image, "info")

@@ -34,7 +34,7 @@ def answered(header: codec.RequestHeader, body: Struct | list[Any]) -> tuple[Any
         return ours, None
     package = re.sub(r"(?<!^)(?=[A-Z])", "_", api.name).lower()
     module = importlib.import_module(f"kio.schema.{package}.v{header.api_version}.response")
-    at = 5 if api.flexible(header.api_version) and api.key != 18 else 4
+    at = 5 if api.is_flexible(header.api_version) and api.key != 18 else 4
     theirs, size = entity_reader(getattr(module, f"{api.name}Response"))(memoryview(frame)[4 + at :], 0)
     assert size == len(frame) - 4 - at, "kio reads as far as we wrote"
     return ours, theirs

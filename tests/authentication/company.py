@@ -27,15 +27,15 @@ class Signed:
         hours: tuple[float, float] = (-1, 24),
         key: ec.EllipticCurvePrivateKey | None = None,
     ) -> None:
-        self.name = certificates._named(name)
+        self.name = certificates._x509_name(name)
         self.key = key or ec.generate_private_key(ec.SECP256R1())
         by = by or self
         dates = (datetime.now(UTC) + timedelta(hours=hour) for hour in hours)
         draft = x509.CertificateBuilder(by.name, self.name, self.key.public_key(), x509.random_serial_number(), *dates)
         draft = draft.add_extension(x509.BasicConstraints(not host, None), True)
         if host:
-            draft = draft.add_extension(x509.SubjectAlternativeName([certificates._host(host)]), False)
+            draft = draft.add_extension(x509.SubjectAlternativeName([certificates._subject_alt_name(host)]), False)
             draft = draft.add_extension(x509.ExtendedKeyUsage(uses), False)
-        files = certificates.files_of(Path(), name)
-        certificates._save(files, draft.sign(by.key, hashes.SHA256()), self.key)
+        files = certificates.cert_and_key_paths(Path(), name)
+        certificates._save_cert_and_key(files, draft.sign(by.key, hashes.SHA256()), self.key)
         self.pem = files.cert_file.read_bytes()

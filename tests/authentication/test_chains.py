@@ -13,15 +13,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.actors.gateway.port.tokens import _trusting
+from logeion.actors.gateway.port.tokens import _make_tls_context
 from logeion.actors.lanes import lookups, pem, watched
 from logeion.actors.lanes.bind import local_address
-from logeion.actors.lanes.tls import cluster_context, flaws, listener_context
-from logeion.actors.settings.addresses import is_any
-from logeion.actors.tree.secured import doubts
-from logeion.addresses import canonical, is_host, is_loopback
-from logeion.client.security import security_of
-from logeion.console.access import Guard, Need, host_in
+from logeion.actors.lanes.tls import cluster_context, find_certificate_problems, listener_context
+from logeion.actors.settings.addresses import is_wildcard_host
+from logeion.actors.tree.secured import security_warnings
+from logeion.addresses import canonical_host, is_host, is_loopback
+from logeion.client.security import security_from_settings
+from logeion.console.access import Guard, Need, parse_host_header
 from logeion.wire.errors import ConfigError
 from tests.authentication.company import CLIENT, SERVER, Signed
 from tests.authentication.test_setup import certs, checked
@@ -47,7 +47,7 @@ def company(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Company:
 
 def client(authority: str, own: str) -> ssl.SSLContext:
     files = {"ssl_cafile": f"{authority}.pem", "ssl_certfile": f"{own}.pem", "ssl_keyfile": f"{own}.key"}
-    return security_of({"security_protocol": "SSL", **files}).tls
+    return security_from_settings({"security_protocol": "SSL", **files}).tls
 
 
 def connects(dialler: ssl.SSLContext, port: ssl.SSLContext, host: str = HOST) -> bool:
@@ -65,12 +65,12 @@ def test_an_intermediate_authority_is_trusted_without_its_root_and_its_sister_is
         Path(f"{name}.pem").write_bytes(company[name].pem + company[authority].pem + company["root"].pem)
     config = checked(SETTINGS)
     listener, cluster = listener_context(config, config.listeners), cluster_context(config, dials=False)
-    assert not flaws(config) and not list(doubts(config))
+    assert not find_certificate_problems(config) and not list(security_warnings(config))
     assert connects(client("clients", "server"), listener) and connects(cluster_context(config, dials=True), cluster)
     assert not connects(client("clients", "node"), listener) and not connects(client("nodes", "server"), cluster)
     assert not connects(client("nodes", "server"), listener)
     public = checked(SETTINGS.replace("required", "none"))
-    assert connects(_trusting("clients.pem"), listener_context(public, public.listeners))
+    assert connects(_make_tls_context("clients.pem"), listener_context(public, public.listeners))
 
 
 @pytest.mark.parametrize("added", ["clients", "root", "a later edition"])
@@ -105,7 +105,7 @@ def test_a_long_chain_from_the_cluster_to_the_clients_is_seen_in_any_file(compan
 
 
 def test_two_authorities_may_have_the_same_name(company: Company) -> None:
-    assert not pem.vouch_for_any(*(pem.certificates_in(Signed("ca").pem) for _ in range(2)))
+    assert not pem.trusts_any(*(pem.extract_certificates(Signed("ca").pem) for _ in range(2)))
 
 
 @pytest.mark.second_tier
@@ -127,12 +127,12 @@ def test_a_certificate_that_peers_would_refuse_is_named_and_never_replaces_a_goo
 ) -> None:
     Signed(name, company[by], **{"host": HOST} | how)
     config = checked(SETTINGS)
-    [flaw] = flaws(config)
+    [flaw] = find_certificate_problems(config)
     assert cause in flaw and f"{name}.pem" in flaw
     Signed(name, company["nodes" if name == "node" else "clients"], HOST)
-    assert not flaws(config)
+    assert not find_certificate_problems(config)
     Signed(name, company[by], **{"host": HOST} | how)
-    assert not flaws(config) and f"the earlier content stays in use: {flaw}" in caplog.text
+    assert not find_certificate_problems(config) and f"the earlier content stays in use: {flaw}" in caplog.text
 
 
 def test_a_certificate_that_comes_early_is_used_once_it_is_valid(
@@ -143,7 +143,7 @@ def test_a_certificate_that_comes_early_is_used_once_it_is_valid(
     before = cluster_context(config, dials=False)
     Signed("node", company["nodes"], HOST, hours=(1.5 / 3600, 1))
     until(lambda: cluster_context(config, dials=False) is not before, 30)
-    assert not flaws(config)
+    assert not find_certificate_problems(config)
 
 
 def test_a_chain_that_was_joined_wrongly_gets_its_own_advice(company: Company) -> None:
@@ -158,15 +158,15 @@ def test_a_missing_name_and_an_open_key_are_warnings(company: Company) -> None:
     Signed("server", company["clients"], "127.0.0.2")
     Path("node.key").chmod(0o644)
     config = checked(SETTINGS)
-    name, key = doubts(config)
-    assert "advertises 127.0.0.1" in name and "node.key" in key and not flaws(config)
+    name, key = security_warnings(config)
+    assert "advertises 127.0.0.1" in name and "node.key" in key and not find_certificate_problems(config)
 
 
 @given(st.lists(st.binary() | st.sampled_from([b"-----BEGIN CERTIFICATE-----", b"-----END", b"MIIB", b"MA=="])))
 def test_any_file_is_searched_for_certificates(parts: list[bytes]) -> None:
     text = b"".join(parts)
-    assert len(pem.certificates_in(text)) <= text.count(b"-----END")
-    pem.bad_order(text)
+    assert len(pem.extract_certificates(text)) <= text.count(b"-----END")
+    pem.diagnose_chain_order(text)
 
 
 SPELLINGS = [
@@ -189,22 +189,22 @@ def test_a_generated_certificate_fits_every_spelling_of_its_host(company: Compan
 
 @pytest.mark.parametrize("spellings", SPELLINGS[:2])
 def test_the_console_knows_every_spelling_of_its_names(spellings: list[str]) -> None:
-    guard = Guard(hosts=frozenset([host_in(f"{spellings[-1]}:8443")]))
-    assert not any(guard.refusal(Need.READ, {"host": f"{host}:80"}) for host in spellings)
-    assert guard.refusal(Need.READ, {"host": "localhost.example."})
+    guard = Guard(hosts=frozenset([parse_host_header(f"{spellings[-1]}:8443")]))
+    assert not any(guard.denial_reason(Need.READ, {"host": f"{host}:80"}) for host in spellings)
+    assert guard.denial_reason(Need.READ, {"host": "localhost.example."})
 
 
 def test_special_addresses_are_known_in_every_spelling() -> None:
     assert all(map(is_loopback, ["LocalHost", "localhost.", "[::1]", "0::0:1", "::ffff:127.0.0.1"]))
-    assert all(map(is_any, ["::0", "[::]", "0:0:0:0:0:0:0:0"]))
+    assert all(map(is_wildcard_host, ["::0", "[::]", "0:0:0:0:0:0:0:0"]))
     assert not any(map(is_host, ["", ".", "a..b", "a b", "a:1", "-a", "x" * 64]))
     assert [local_address(host, 1)[1][0] for host in ("[::1]", "*", "LOCALHOST")] == ["::1", "0.0.0.0", HOST]
 
 
 @given(st.text() | st.text("aZü.-_:1%[]。") | st.ip_addresses().map(str))
 def test_the_canonical_form_of_a_host_is_ascii_and_final(text: str) -> None:
-    host = canonical(text)
-    assert not is_host(text) or (host.isascii() and is_host(host) and canonical(host) == host)
+    host = canonical_host(text)
+    assert not is_host(text) or (host.isascii() and is_host(host) and canonical_host(host) == host)
 
 
 class NameServer:
@@ -232,8 +232,8 @@ async def test_a_missing_host_is_named_once_and_seldom_looked_up(
     for _ in range(3):
         for _ in range(20):
             with pytest.raises((socket.gaierror, asyncio.CancelledError)):
-                await lookups.addresses_of(server, host, 1)
+                await lookups.resolve_host(server, host, 1)
         server.now += lookups.FAILED_S
     assert server.asked == 3 and caplog.text.count(f"the host {host} cannot be found") == 1
     server.answer = [(socket.AF_INET, 0, 0, "", (HOST, 1))]
-    assert await lookups.addresses_of(server, host, 1) == [(socket.AF_INET, (HOST, 1))]
+    assert await lookups.resolve_host(server, host, 1) == [(socket.AF_INET, (HOST, 1))]

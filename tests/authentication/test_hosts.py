@@ -15,15 +15,15 @@ from click.testing import CliRunner
 from confluent_kafka import Producer
 
 from logeion.actors.lanes import cluster_port, handshake
-from logeion.actors.lanes.cluster_port import HostPort, connect_host, has_ended
+from logeion.actors.lanes.cluster_port import HostPort, connect_host, has_actor_ended
 from logeion.actors.lanes.cluster_tls import NO_SECRET, ClusterTls
-from logeion.actors.lanes.lane import LaneError, lane_over, socket_path
+from logeion.actors.lanes.lane import LaneError, open_lane_on_socket, socket_path
 from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.new_connection import NewConnection
 from logeion.actors.messages import Ping, Pong
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.sections import ClusterSection
-from logeion.certificates import files_of
+from logeion.certificates import cert_and_key_paths
 from logeion.cli.main import cli as root
 from logeion.wire.apis import MetadataRequest
 from tests.actors.lanes.lane_table_world import Actor, hello, until
@@ -39,7 +39,7 @@ def tls(files: Secrets, name: str | None, generation: int = 0) -> ClusterTls | N
     """The TLS of a node with this certificate; "optional" is a node that also takes the secret."""
     if name is None:
         return None
-    cert, key = map(str, files_of(files.folder, name.replace("optional", "node")))
+    cert, key = map(str, cert_and_key_paths(files.folder, name.replace("optional", "node")))
     section = ClusterSection(
         cert_file=cert,
         key_file=key,
@@ -73,10 +73,10 @@ async def test_a_lane_has_tls_if_both_hosts_have_it(
         where, how = (port.loop, *port.addresses[0]), {"secret": SECRET, "tls": tls(files, dialler)}
         sock = await connect_host(*where, "target", **how)
         assert isinstance(sock, ssl.SSLSocket) == bool(dialler and listener)
-        lane = await lane_over(port.loop, sock, hello=hello("near"))
+        lane = await open_lane_on_socket(port.loop, sock, hello=hello("near"))
         assert await lane.request(Ping(), timeout_s=10) == Pong()
         lane.close()
-        assert not await has_ended(*where, "target", **how)
+        assert not await has_actor_ended(*where, "target", **how)
         with pytest.raises(LaneError, match="no missing here"):
             await connect_host(*where, "missing", **how)
 
@@ -102,7 +102,7 @@ async def test_the_secret_does_not_replace_a_good_certificate(
     listener: str | None,
     cause: str,
 ) -> None:
-    files.authority.issue("elsewhere", hosts=["127.0.0.2"])
+    files.authority.issue_certificate("elsewhere", hosts=["127.0.0.2"])
     if dialler is None:
         monkeypatch.setattr(cluster_port, "HANDSHAKE_S", 0.3)
     async with host(tmp_path, tls(files, listener)) as (port, actor):
@@ -125,9 +125,9 @@ async def test_a_probe_is_not_logged_but_a_peer_that_has_waited_is(
     monkeypatch.setattr(cluster_port, "PORT_CHECK_S", 60.0 if is_quick else 0.0)
     caplog.set_level("INFO", cluster_port.log.name)
     async with host(tmp_path, own := tls(files, listener)) as (port, _):
-        assert await cluster_port.reaches_host(port.loop, *port.addresses[0])
+        assert await cluster_port.is_host_reachable(port.loop, *port.addresses[0])
         # The port accepts in order, so it has seen the probe after this.
-        assert not await has_ended(port.loop, *port.addresses[0], "target", secret=SECRET, tls=own)
+        assert not await has_actor_ended(port.loop, *port.addresses[0], "target", secret=SECRET, tls=own)
     assert ("dropped a connection" in caplog.text) != is_quick
 
 
@@ -145,10 +145,10 @@ async def test_the_second_session_needs_a_certificate_and_the_same_answer(
 ) -> None:
     async with host(tmp_path, tls(files, "node")) as (port, actor):
         with contextlib.closing(NewConnection(port.loop, socket.create_connection(port.addresses[0]))) as connection:
-            await tls(files, "node").dial(connection, "localhost")
-            answer, _, _ = await cluster_port._prove(connection, "target", b"", tls(files, "node"))
+            await tls(files, "node").dial_first_session(connection, "localhost")
+            answer, _, _ = await cluster_port._run_client_handshake(connection, "target", b"", tls(files, "node"))
             with pytest.raises(error):
-                await tls(files, second).dial_again(connection, "localhost", bytes(len(answer)))
+                await tls(files, second).dial_second_session(connection, "localhost", bytes(len(answer)))
         assert not actor.lanes
 
 
@@ -209,6 +209,6 @@ def test_a_running_cluster_changes_from_the_secret_to_certificates(tmp_path: Pat
 async def test_a_certificate_does_not_let_in_a_host_of_another_generation(files: Secrets, tmp_path: Path) -> None:
     async with host(tmp_path, tls(files, "node", 1)) as (port, _):
         where = (port.loop, *port.addresses[0], "target")
-        assert not await has_ended(*where, secret=SECRET, tls=tls(files, "node", 1))
+        assert not await has_actor_ended(*where, secret=SECRET, tls=tls(files, "node", 1))
         with pytest.raises(LaneError, match="generation"):
             await connect_host(*where, secret=SECRET, tls=tls(files, "node"))

@@ -95,7 +95,7 @@ def test_a_refused_certificate_gets_its_alert(
 
 
 def test_a_subject_without_a_rule_is_refused(broker: Broker, files: Secrets, connect: Connect) -> None:
-    files.authority.issue("odd", subject="CN=alice,O=other")
+    files.authority.issue_certificate("odd", subject="CN=alice,O=other")
     assert connect("SSL", files.context("odd")).is_closed()
     logged(broker, "give no user for the client's certificate: 'CN=alice,O=other'")
 
@@ -111,7 +111,7 @@ def test_a_new_certificate_is_used_and_a_broken_one_is_not(broker: Broker, files
     (files.folder / "node.pem").write_bytes((files.folder / "bob.pem").read_bytes())
     assert shown() == old
     logged(broker, "the earlier content stays in use")
-    new = files.authority.issue("node", hosts=LOOPBACK).cert_file
+    new = files.authority.issue_certificate("node", hosts=LOOPBACK).cert_file
     assert shown() == {ssl.PEM_cert_to_DER_cert(new.read_text())} != old
     assert told_address(open_before)
 

@@ -10,10 +10,10 @@ from cryptography.hazmat.primitives import serialization
 
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.loading import load
-from logeion.actors.tree.options import located
+from logeion.actors.tree.options import resolve_paths
 from logeion.actors.tree.ports import Ports
-from logeion.actors.tree.secured import check_hosts, check_listeners
-from logeion.actors.tree.several_nodes import plan
+from logeion.actors.tree.secured import check_cluster_auth, check_listeners
+from logeion.actors.tree.several_nodes import plan_node_configs
 from logeion.cli.main import cli as root
 from logeion.wire.errors import ConfigError
 from tests.harness.secured import Secrets
@@ -30,10 +30,10 @@ def among_the_files(files: Secrets, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def checked(settings: str) -> Config:
     Path("node.toml").write_text(settings)
-    config, _ = located(load(Path("node.toml")).config)
+    config, _ = resolve_paths(load(Path("node.toml")).config)
     check_listeners(config)
     if config.cluster.cert_file:
-        check_hosts(config)
+        check_cluster_auth(config)
     return config
 
 
@@ -88,7 +88,7 @@ def test_an_encrypted_key_needs_its_password_in_a_private_file() -> None:
 def test_each_of_several_nodes_gets_its_own_port_for_each_listener(tmp_path: Path) -> None:
     environment = {"LOGEION_LISTENERS__MORE": '[{"name": "outside", "port": 0, "advertise": "localhost:7000"}]'}
     base = load(None, environment, {"listeners.port": 0, "http.port": 0}).config
-    nodes = [config.listeners for config in plan(base, tmp_path, 2, Ports())]
+    nodes = [config.listeners for config in plan_node_configs(base, tmp_path, 2, Ports())]
     assert len({listener.port for node in nodes for listener in node.all()}) == 4
     assert [node.more[0].advertise for node in nodes] == ["localhost:7000", "localhost:7001"]
 

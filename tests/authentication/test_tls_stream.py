@@ -15,10 +15,10 @@ import pytest
 from logeion.actors.lanes.new_connection import NewConnection
 from logeion.actors.lanes.stream import PEER_CLOSED, Frame
 from logeion.actors.lanes.tls import cluster_context
-from logeion.actors.lanes.tls_stream import stream_over
+from logeion.actors.lanes.tls_stream import make_frame_stream
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.sections import ClusterSection
-from logeion.certificates import files_of
+from logeion.certificates import cert_and_key_paths
 from logeion.wire.buffers import Buffer, FileRange
 from tests.actors.lanes.lane_table_world import until
 from tests.harness.secured import Secrets
@@ -37,7 +37,7 @@ async def secured_pair(port_context: ssl.SSLContext, peer_context: ssl.SSLContex
 @pytest.mark.parametrize("seed", range(12))
 async def test_bytes_and_file_ranges_arrive_as_they_were_written(files: Secrets, tmp_path: Path, seed: int) -> None:
     chance, loop = random.Random(seed), asyncio.get_running_loop()
-    cert, key = map(str, files_of(files.folder, "node"))
+    cert, key = map(str, cert_and_key_paths(files.folder, "node"))
     config = Config(cluster=ClusterSection(cert_file=cert, key_file=key, ca_file=str(files.authority.cert_file)))
     content = chance.randbytes(400_000)
     (tmp_path / "segment").write_bytes(content)
@@ -50,7 +50,7 @@ async def test_bytes_and_file_ranges_arrive_as_they_were_written(files: Secrets,
             loop.call_later(0.001, reader.resume_reading)
 
     writer, reader = (
-        stream_over(
+        make_frame_stream(
             loop,
             sock,
             header_size=4,
@@ -85,11 +85,11 @@ async def test_bytes_and_file_ranges_arrive_as_they_were_written(files: Secrets,
 async def test_small_frames_that_fill_the_socket_all_arrive(files: Secrets, trusted: bool) -> None:
     """The write that finds the socket full is tried again with further bytes. The reader has many records waiting."""
     chance, loop = random.Random(1), asyncio.get_running_loop()
-    cert, key = map(str, files_of(files.folder, "node"))
+    cert, key = map(str, cert_and_key_paths(files.folder, "node"))
     config = Config(cluster=ClusterSection(cert_file=cert, key_file=key, ca_file=str(files.authority.cert_file)))
     written, arrived, closed = [], [], []
     writer, reader = (
-        stream_over(
+        make_frame_stream(
             loop,
             sock,
             header_size=4,
@@ -114,11 +114,13 @@ async def test_small_frames_that_fill_the_socket_all_arrive(files: Secrets, trus
 @pytest.mark.asyncio
 @pytest.mark.parametrize(("reset", "writes"), [(False, False), (True, False), (True, True)])
 async def test_a_reset_is_not_taken_for_the_exit_of_the_peer(files: Secrets, reset: bool, writes: bool) -> None:
-    cert, key = map(str, files_of(files.folder, "node"))
+    cert, key = map(str, cert_and_key_paths(files.folder, "node"))
     config = Config(cluster=ClusterSection(cert_file=cert, key_file=key, ca_file=str(files.authority.cert_file)))
     theirs, ours = await secured_pair(cluster_context(config, dials=False), cluster_context(config, dials=True))
     loop, reasons = asyncio.get_running_loop(), []
-    stream = stream_over(loop, ours, header_size=4, measure=len, on_frame=id, on_closed=reasons.append, trusted=True)
+    stream = make_frame_stream(
+        loop, ours, header_size=4, measure=len, on_frame=id, on_closed=reasons.append, trusted=True
+    )
     theirs.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", reset, 0))
     theirs.close()
     if writes:

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from logeion.actors.gateway.port import tokens
 from logeion.actors.gateway.port.tokens import Tokens, key_id, parse_keys, verify
 from logeion.actors.settings.listeners import SaslSection
-from logeion.certificates import files_of
+from logeion.certificates import cert_and_key_paths
 from logeion.wire.errors import ConfigError, SaslAuthenticationFailedError
 from tests.harness.secured import AUDIENCE, ISSUER, Secrets, Signer
 
@@ -119,7 +119,7 @@ class Provider(http.server.BaseHTTPRequestHandler):
 @pytest.fixture
 def provider(files: Secrets) -> Iterator[Any]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(*files_of(files.folder, "node"))
+    context.load_cert_chain(*cert_and_key_paths(files.folder, "node"))
     with http.server.HTTPServer(("127.0.0.1", 0), Provider) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
         server.jwks, server.asked = SIGNER.jwks, 0
@@ -132,7 +132,7 @@ def provider(files: Secrets) -> Iterator[Any]:
 
 async def accepts(checker: Tokens, signer: Signer) -> bool:
     with ThreadPoolExecutor(1) as thread, contextlib.suppress(SaslAuthenticationFailedError):
-        return (await checker.check(signer.token(), thread)).user == "alice"
+        return (await checker.validate_token(signer.token(), thread)).user == "alice"
     return False
 
 

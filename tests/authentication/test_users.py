@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.actors.gateway.port.passwords import Passwords, parse_users
-from logeion.actors.gateway.port.subjects import parse_rules, subject_of, user_of
+from logeion.actors.gateway.port.subjects import certificate_subject, map_subject_to_user, parse_rules
 from logeion.wire import scram
 from logeion.wire.errors import ConfigError
 from tests.harness.secured import PASSWORDS, Secrets
@@ -35,8 +35,10 @@ USERS = [
 def test_a_certificate_gives_the_user_that_kafka_gives(
     files: Secrets, subject: str, rules: str, user: str | None
 ) -> None:
-    certificate = ssl.PEM_cert_to_DER_cert(files.authority.issue("any", subject=subject).cert_file.read_text())
-    assert user_of(parse_rules(rules), subject_of(certificate)) == user
+    certificate = ssl.PEM_cert_to_DER_cert(
+        files.authority.issue_certificate("any", subject=subject).cert_file.read_text()
+    )
+    assert map_subject_to_user(parse_rules(rules), certificate_subject(certificate)) == user
 
 
 parts = st.lists(st.sampled_from([*"/\\$(){},19L", "(.*)", "(x)?", "${a}", "DEFAULT"]), max_size=4).map("".join)
@@ -48,7 +50,7 @@ def test_rules_are_refused_at_the_start_or_work(pattern: str, replacement: str, 
         rules = parse_rules(f"RULE:(.*){pattern}/{replacement}/{end}")
     except ConfigError:
         return
-    assert user_of(rules, "CN=a") is not None or end != ",DEFAULT"
+    assert map_subject_to_user(rules, "CN=a") is not None or end != ",DEFAULT"
 
 
 @given(st.lists(st.sampled_from([b"=", b"\n", b"#", b" ", b"hidden"]) | st.binary(max_size=2)).map(b"".join))
@@ -63,8 +65,8 @@ def test_a_credential_in_the_log_ends_the_password_of_the_file(files: Secrets) -
     stored: dict[tuple[str, ...], scram.Credential] = {}
     image: Any = SimpleNamespace(security=SimpleNamespace(credential=lambda *key: stored.get(key)))
     passwords, ways = Passwords(f"{files.folder}/users"), (None, *scram.HASHES)
-    assert all(passwords.account(image, "alice", way).accepts(PASSWORDS["alice"]) for way in ways)
+    assert all(passwords.find_account(image, "alice", way).verify_password(PASSWORDS["alice"]) for way in ways)
     salted = scram.salted_password(scram.SHA_512, "new", b"salt", 4096)
-    stored["alice", scram.SHA_512] = scram.credential(scram.SHA_512, salted, b"salt", 4096)
-    assert not any(passwords.account(image, "alice", way).accepts(PASSWORDS["alice"]) for way in ways)
-    assert passwords.account(image, "alice").accepts("new")
+    stored["alice", scram.SHA_512] = scram.derive_credential(scram.SHA_512, salted, b"salt", 4096)
+    assert not any(passwords.find_account(image, "alice", way).verify_password(PASSWORDS["alice"]) for way in ways)
+    assert passwords.find_account(image, "alice").verify_password("new")

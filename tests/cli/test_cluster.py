@@ -69,7 +69,7 @@ def test_a_node_that_does_not_say_whether_it_is_drained_is_not_called_running(
     async def late(*_: object) -> str:
         raise TimeoutError
 
-    monkeypatch.setattr("logeion.cli.lifecycle.survey.setting", late)
+    monkeypatch.setattr("logeion.cli.lifecycle.survey.fetch_node_setting", late)
     [node] = json.loads(run("cluster", "nodes", "-o", "json", "-b", bootstrap, capsys=capsys)[1])
     assert node["state"] == "silent"
 

@@ -20,12 +20,12 @@ from hypothesis import strategies as st
 import logeion
 import logeion.aio
 from logeion.cli.kit.common import CliError
-from logeion.cli.records.csv_items import CsvItems, as_json, as_text
+from logeion.cli.records.csv_items import CsvItems, as_json, cell_to_key_bytes
 from logeion.cli.records.csv_table import CsvTable
 from logeion.cli.records.items import Form
 from logeion.cli.records.publishing import Publishing
 from logeion.cli.records.record_json import Item
-from logeion.client.admin.redrive_harms import harms_of
+from logeion.client.admin.redrive_harms import find_redrive_side_effects
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.transaction_sender import TransactionSender
 from logeion.csv import Options
@@ -75,17 +75,21 @@ VALUES = st.fixed_dictionaries(
 def test_what_consume_writes_produce_reads_back(values, separator, bom):
     table = CsvTable("id", (), separator, bom, False, print)
     records = [Record(n, 0, value["id"].encode(), json.dumps(value).encode(), []) for n, value in enumerate(values)]
-    data = table.lines(TP, records[:1]) + table.lines(TP, records[1:])
+    data = table.format_records(TP, records[:1]) + table.format_records(TP, records[1:])
     types = {"n": "integer", "x": "number", "ok": "boolean", "more": "json"}
-    items = CsvItems([""], Form(), Options(types=types, key_column="id", decimal=".", header_row=1), as_json, as_text)
-    found = [*items.take(data), *items.take(b"")]
+    items = CsvItems(
+        [""], Form(), Options(types=types, key_column="id", decimal=".", header_row=1), as_json, cell_to_key_bytes
+    )
+    found = [*items.parse_chunk(data), *items.parse_chunk(b"")]
     assert [(item.key.decode(), json.loads(item.value)) for item in found] == [(v["id"], v) for v in values]
 
 
 def test_consume_drops_no_field_and_no_byte_silently():
     def lines(*batches, key_column=None, columns=()):
         table = CsvTable(key_column, columns, ",", False, False, notes.append)
-        return b"".join(table.lines(TP, [Record(7, 0, b"k", value, []) for value in batch]) for batch in batches)
+        return b"".join(
+            table.format_records(TP, [Record(7, 0, b"k", value, []) for value in batch]) for batch in batches
+        )
 
     notes = []
     assert lines([b'{"a":1.50}', None, b'{"b":"=1"}', b"text"]) == b'a,b,value\n1.50,,\n,"\'=1",\n,,text\n'
@@ -199,7 +203,7 @@ def test_each_file_goes_in_once_in_any_list_and_a_receipt_is_no_reader(shell: Sh
 
     async def harms() -> list[str]:
         async with logeion.aio.connect(shell.bootstrap) as client:
-            return await harms_of(client.cluster, "queue", [shell.name])
+            return await find_redrive_side_effects(client.cluster, "queue", [shell.name])
 
     assert asyncio.run(harms()) == []
 
@@ -254,12 +258,12 @@ def test_records_are_delivered_while_one_piece_is_still_being_read(shell: Shell,
             for _ in range(6000 if data else 0):
                 time.sleep(0.01)
                 yield Item(b"row")
-                self.outcome.settle()
+                self.outcome.count_finished_batches()
                 if self.outcome.published:
                     return
             assert not data, "the producer has had no turn"
 
-        self.items.take = take
+        self.items.parse_chunk = take
         await run(self, producer)
 
     monkeypatch.setattr(Publishing, "run", slowly)
@@ -292,7 +296,7 @@ def test_a_dry_run_shows_guesses_and_first_records_and_creates_nothing(shell: Sh
 def test_an_export_suits_its_reader_or_a_note_says_how(value, options, line, said):
     notes = []
     table = CsvTable(None, ["a", "b"], ";", False, False, notes.append, **options)
-    assert table.lines(TP, [Record(0, 0, None, json.dumps(value).encode(), [])]).decode() == f"a;b\n{line}\n"
+    assert table.format_records(TP, [Record(0, 0, None, json.dumps(value).encode(), [])]).decode() == f"a;b\n{line}\n"
     assert len(notes) == bool(said) and said in "".join(notes)
 
 

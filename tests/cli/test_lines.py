@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, seed, settings
 
 from logeion.cli.records.items import BadLineError, Form, Items
-from logeion.cli.records.lines import Lines, UnreadableError, separator
+from logeion.cli.records.lines import Lines, UnreadableError, unescape_separator
 from logeion.cli.records.objects import Objects
 from logeion.cli.records.record_json import Item
 
@@ -33,7 +33,7 @@ def pieces_of(data: bytes, cuts: Sequence[int]) -> list[bytes]:
 def lines_of(data: bytes, cuts: Sequence[int] = ()) -> list[bytes]:
     lines = Lines()
     found = [line for piece in pieces_of(data, cuts) for line in lines.feed(piece)]
-    return found + lines.end()
+    return found + lines.flush()
 
 
 CUTS = st.lists(st.integers(0, 200), max_size=6)
@@ -76,7 +76,7 @@ def test_each_line_is_there_as_soon_as_it_has_ended() -> None:
     assert lines.feed(b"one\ntw") == [b"one"]
     assert lines.feed(b"o\n") == [b"two"]
     assert lines.feed(b"\n") == [b""]
-    assert lines.end() == []
+    assert lines.flush() == []
 
 
 def test_a_line_without_end_is_refused_before_memory_is() -> None:
@@ -113,12 +113,12 @@ def test_a_mark_that_does_not_fit_is_named() -> None:
     ],
 )
 def test_a_separator_may_be_written_as_in_other_tools(text: str, meant: bytes) -> None:
-    assert separator(text) == meant
+    assert unescape_separator(text) == meant
 
 
 def items_of(data: bytes, form: Form) -> tuple[list[Item], list[str]]:
     items = Items(["some.txt"], form)
-    found = [*items.take(data), *items.take(b"")]
+    found = [*items.parse_chunk(data), *items.parse_chunk(b"")]
     return found, items.notes
 
 
@@ -144,16 +144,16 @@ def test_objects_may_be_indented_as_by_rpk_however_they_arrive(
     objects = [json.dumps({"key": text, "value": [text], "headers": headers}, indent=how) for text, how in records]
     data = "\n".join(objects).replace("\n", "\r\n").encode()
     items = Items([""], Form(json=True))
-    found = [item for at in range(0, len(data) + size, size) for item in items.take(data[at : at + size])]
+    found = [item for at in range(0, len(data) + size, size) for item in items.parse_chunk(data[at : at + size])]
     assert found == [Item(json.dumps([text]).encode(), text.encode(), [("h", b"}")]) for text, _ in records]
 
 
 def test_an_object_without_its_end_is_refused_and_whole_objects_are_counted() -> None:
     with pytest.raises(BadLineError, match="truncated"):
         items_of(b'{\n  "value": "a"\n', Form(json=True))
-    assert Items([""], Form(json=True)).skip(b'{\n  "key": "a",\n  "value": "b"\n}\n{"value": "c"}\n') == 2
+    assert Items([""], Form(json=True)).skip_remaining(b'{\n  "key": "a",\n  "value": "b"\n}\n{"value": "c"}\n') == 2
     with pytest.raises(UnreadableError, match="an object is longer"):
-        Objects(10).join([b"{", b'"value": "long"'])
+        Objects(10).join_multiline_objects([b"{", b'"value": "long"'])
 
 
 def test_what_is_unusual_about_a_file_is_said() -> None:
@@ -186,9 +186,9 @@ def test_json_of_another_kind_gets_the_hint_that_helps(text: str, hint: str) -> 
 
 def test_a_bad_line_names_itself_and_the_records_before_it_are_there() -> None:
     items = Items(["one", "two"], Form(separator=b":"))
-    assert len([*items.take(b"a:1\nb:2"), *items.take(b"")]) == 2
-    reading = items.take(b"c:3\nd\ne:5\n\n")
+    assert len([*items.parse_chunk(b"a:1\nb:2"), *items.parse_chunk(b"")]) == 2
+    reading = items.parse_chunk(b"c:3\nd\ne:5\n\n")
     assert next(reading).key == b"c"
     with pytest.raises(BadLineError, match="line 2 of two has no ':'"):
         next(reading)
-    assert items.skip() == 1 and items.skip(b"f:6\ng:7") == 1 and items.skip(b"") == 1
+    assert items.skip_remaining() == 1 and items.skip_remaining(b"f:6\ng:7") == 1 and items.skip_remaining(b"") == 1

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import pytest
 
 from logeion.cli.kit.common import CliError
-from logeion.cli.kit.names import NEW_TOPIC_S, existing_topic
+from logeion.cli.kit.names import NEW_TOPIC_S, require_topic
 from logeion.client.errors import DeadlineError
 from logeion.client.net.cluster import Cluster
 from logeion.errors import UnknownTopicOrPartitionError
@@ -24,11 +24,11 @@ async def look_up(unknown_answers: int, answer_s: float, timeout_s: float = 20.0
     async def refresh(topics: Iterable[str] | None = None) -> None:
         await asyncio.sleep(answer_s)  # nothing may happen
         rows = [apis.MetadataResponseTopic(name=name, error_code=codes.pop() if codes else 0) for name in topics or ()]
-        cluster.metadata.apply(apis.MetadataResponse(brokers=BROKERS, topics=rows), everything=False)
+        cluster.metadata.apply_response(apis.MetadataResponse(brokers=BROKERS, topics=rows), everything=False)
 
-    cluster.metadata.apply(apis.MetadataResponse(brokers=BROKERS), everything=False)
+    cluster.metadata.apply_response(apis.MetadataResponse(brokers=BROKERS), everything=False)
     cluster.refresh = refresh
-    return (await existing_topic(cluster, "orders")).name
+    return (await require_topic(cluster, "orders")).name
 
 
 @pytest.mark.parametrize("unknown_answers", [0, 1])

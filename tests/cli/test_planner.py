@@ -10,13 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.actors.controller.placement import place
+from logeion.actors.controller.placement import place_replicas
 from logeion.cli.kit.common import CliError
 from logeion.cli.lifecycle import goals
-from logeion.cli.lifecycle.planner import Layout, Move, NoRoomError, Racks, racks_of, rebalance, vacate
-from logeion.cli.lifecycle.rolling import risks
+from logeion.cli.lifecycle.planner import Layout, Move, NoRoomError, Racks, count_racks, rebalance, vacate_nodes
+from logeion.cli.lifecycle.rolling import availability_warnings
 from logeion.cli.lifecycle.survey import Survey
-from logeion.cli.lifecycle.switch import filled_in
+from logeion.cli.lifecycle.switch import fill_command_template
 from logeion.client.admin.operations import NodeState, PartitionState
 from logeion.client.positions import TopicPartition
 
@@ -48,7 +48,7 @@ def test_without_racks_the_nodes_are_level_after_the_fewest_possible_copies(clus
     share, extra = divmod(held(layout).total(), len(nodes))
     assert {held(applied(layout, moves))[node] for node in nodes} <= {share, share + 1}
     surplus = [load - share - (rank < extra) for rank, (_, load) in enumerate(held(layout).most_common())]
-    assert sum(move.copies for move in moves) == sum(max(0, move) for move in surplus)
+    assert sum(move.new_replica_count for move in moves) == sum(max(0, move) for move in surplus)
 
 
 @given(clusters())
@@ -57,7 +57,7 @@ def test_a_rebalance_uses_all_racks_and_leaves_nothing_to_do(cluster: tuple[Layo
     after = applied(layout, rebalance(layout, racks, racks))
     load, led = held(after), Counter(replicas[0] for replicas in after.values())
     for replicas in after.values():
-        assert racks_of(replicas, racks) == min(len(replicas), racks_of(racks, racks))
+        assert count_racks(replicas, racks) == min(len(replicas), count_racks(racks, racks))
         assert all(led[replicas[0]] - led[node] <= 1 for node in replicas)
     assert all(
         load[permutation] - load[other] <= 1
@@ -73,7 +73,7 @@ def test_only_the_joining_node_receives_and_a_drained_node_never(cluster: tuple[
     last = max(racks)
     moves = rebalance(layout, racks, racks, last)
     for _, before, after in moves:
-        assert set(after) - set(before) <= {last} and racks_of(after, racks) >= racks_of(before, racks)
+        assert set(after) - set(before) <= {last} and count_racks(after, racks) >= count_racks(before, racks)
     assert rebalance(applied(layout, moves), racks, racks, last) == []
     assert held(applied(layout, rebalance(layout, racks, range(last))))[last] == held(layout)[last]
 
@@ -86,23 +86,23 @@ def test_a_drain_moves_only_what_it_must_also_if_interrupted(
     staying = racks.keys() - leaving
     if max(map(len, layout.values())) > len(staying):
         with pytest.raises(NoRoomError):
-            vacate(layout, racks, racks, leaving)
+            vacate_nodes(layout, racks, racks, leaving)
         return
-    moves = vacate(layout, racks, racks, leaving)
+    moves = vacate_nodes(layout, racks, racks, leaving)
     assert held(applied(layout, moves)).keys() <= staying
-    assert sum(move.copies for move in moves) == sum(held(layout)[node] for node in leaving)
+    assert sum(move.new_replica_count for move in moves) == sum(held(layout)[node] for node in leaving)
     for _, before, after in moves:
-        assert racks_of(after, racks) >= min(racks_of(before, racks), racks_of(staying, racks))
-    assert vacate(applied(layout, moves[:done]), racks, racks, leaving) == moves[done:]
+        assert count_racks(after, racks) >= min(count_racks(before, racks), count_racks(staying, racks))
+    assert vacate_nodes(applied(layout, moves[:done]), racks, racks, leaving) == moves[done:]
 
 
 def test_new_nodes_get_a_part_of_every_topic_among_ten_thousand_partitions() -> None:
     racks = {node: "abc"[node % 3] for node in range(12)}
-    rows = place(range(9), 10_000, 3, 0, racks)
+    rows = place_replicas(range(9), 10_000, 3, 0, racks)
     layout = {TopicPartition(f"t{number // 100}", number % 100): tuple(row) for number, row in enumerate(rows)}
     moves = rebalance(layout, racks, racks)
     after = applied(layout, moves)
-    assert set(held(after).values()) == {2_500} and sum(move.copies for move in moves) == 7_500
+    assert set(held(after).values()) == {2_500} and sum(move.new_replica_count for move in moves) == 7_500
     by_topic = Counter((where.topic, node) for where, replicas in after.items() for node in replicas)
     assert set(by_topic.values()) <= {24, 25, 26}
 
@@ -115,11 +115,11 @@ def seen(nodes: int, voters: Sequence[int] = (1, 2, 3), down: Sequence[int] = ()
 
 
 def test_a_vote_is_handed_over_once_and_given_up_only_for_good() -> None:
-    assert goals.emptied(seen(5), [1], for_good=False).votes == [(4, True), (1, False)]
-    assert goals.emptied(seen(5, [1, 2, 3, 4]), [1], for_good=False).votes == [(1, False)]
-    assert goals.emptied(seen(5), [1], 5, for_good=True) == ([Move(T0, (1, 2), (5, 2))], [(5, True), (1, False)])
-    assert goals.emptied(seen(3), [1], for_good=False).votes == []
-    assert goals.emptied(seen(3), [1], for_good=True).votes == [(1, False)]
+    assert goals.plan_drain(seen(5), [1], for_good=False).votes == [(4, True), (1, False)]
+    assert goals.plan_drain(seen(5, [1, 2, 3, 4]), [1], for_good=False).votes == [(1, False)]
+    assert goals.plan_drain(seen(5), [1], 5, for_good=True) == ([Move(T0, (1, 2), (5, 2))], [(5, True), (1, False)])
+    assert goals.plan_drain(seen(3), [1], for_good=False).votes == []
+    assert goals.plan_drain(seen(3), [1], for_good=True).votes == [(1, False)]
 
 
 @pytest.mark.parametrize(
@@ -132,20 +132,20 @@ def test_a_vote_is_handed_over_once_and_given_up_only_for_good() -> None:
 )
 def test_a_plan_that_could_not_end_is_refused(cluster: Survey, node: int, cause: str) -> None:
     with pytest.raises(CliError, match=cause):
-        goals.emptied(cluster, [node], for_good=True)
+        goals.plan_drain(cluster, [node], for_good=True)
 
 
 def test_a_drain_waits_for_the_moves_of_an_earlier_run() -> None:
     begun = Move(T0, (1, 2), (4, 2))
     for node in (1, 4):
-        assert goals.emptied(seen(4)._replace(under_way={T0: begun}), [node], for_good=True).moves == [begun]
+        assert goals.plan_drain(seen(4)._replace(under_way={T0: begun}), [node], for_good=True).moves == [begun]
     lost = seen(4, down=[4])._replace(under_way={T0: begun})
-    assert goals.emptied(lost, [4], for_good=True).moves == [Move(T0, (4, 2), (1, 2))]
+    assert goals.plan_drain(lost, [4], for_good=True).moves == [Move(T0, (4, 2), (1, 2))]
 
 
 def test_a_coordinator_moves_with_its_partition() -> None:
     for actor in ("coordinator/billing", "index/__consumer_offsets-0"):
-        assert goals.actor_move(seen(3, topic="__consumer_offsets"), actor, 3).after == (3, 2)
+        assert goals.replica_move_for_actor(seen(3, topic="__consumer_offsets"), actor, 3).after == (3, 2)
 
 
 @pytest.mark.parametrize(
@@ -160,16 +160,16 @@ def test_a_coordinator_moves_with_its_partition() -> None:
 )
 def test_an_impossible_move_of_an_actor_says_why(actor: str, cause: str) -> None:
     with pytest.raises(CliError, match=cause):
-        goals.moved(seen(3), actor, 1)
+        goals.plan_actor_move(seen(3), actor, 1)
 
 
 def test_a_restart_warns_of_topics_and_quorums_without_a_spare() -> None:
-    assert risks(seen(3), [1], {"t": 1}) == risks(seen(3, [1]), [3], {"t": 2}) == []
-    assert len(risks(seen(3, [1]), [1], {"t": 2})) == 2
+    assert availability_warnings(seen(3), [1], {"t": 1}) == availability_warnings(seen(3, [1]), [3], {"t": 2}) == []
+    assert len(availability_warnings(seen(3, [1]), [1], {"t": 2})) == 2
 
 
 @pytest.mark.parametrize("host", ["a b", "a;b", "-v", "$HOME", ""])
 def test_only_a_plain_host_name_goes_into_the_users_command(host: str) -> None:
-    assert filled_in("echo {host} {node} ${X}", NodeState(2, "::1", 1, None, False)) == "echo ::1 2 ${X}"
+    assert fill_command_template("echo {host} {node} ${X}", NodeState(2, "::1", 1, None, False)) == "echo ::1 2 ${X}"
     with pytest.raises(CliError, match="no host name"):
-        filled_in("echo {host}", NodeState(2, host, 1, None, False))
+        fill_command_template("echo {host}", NodeState(2, host, 1, None, False))

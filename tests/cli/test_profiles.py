@@ -13,11 +13,11 @@ from prompt_toolkit.document import Document
 
 from logeion.cli.kit import profiles
 from logeion.cli.main import cli
-from logeion.cli.node.up import announce
+from logeion.cli.node.up import print_startup_banner
 from logeion.cli.shells.completer import ShellCompleter
 from logeion.cli.shells.names import LiveNames
 from logeion.cli.shells.session import Session
-from logeion.client.kafka_names import translated
+from logeion.client.kafka_names import translate_settings
 from logeion.client.registry.access import Access
 from tests.cli.test_usage import run
 
@@ -48,7 +48,7 @@ def test_a_file_for_kafkas_tools_is_read_however_it_was_saved(tmp_path, encoding
 @given(st.text())
 def test_any_quoted_password_of_a_jaas_entry_is_read(password):
     quoted = password.replace("\\", "\\\\").replace('"', '\\"')
-    found = translated({"sasl.jaas.config": f'a.Module required username=ada password="{quoted}";'})
+    found = translate_settings({"sasl.jaas.config": f'a.Module required username=ada password="{quoted}";'})
     assert found == {"sasl.plain.username": "ada", "sasl.plain.password": password}
 
 
@@ -128,13 +128,13 @@ def test_the_profile_in_use_lends_neither_its_name_nor_its_passwords(prod_in_use
     said = run("topic", "delete", "a", "--profile", "prod", "-b", "127.0.0.4:1", capsys=capsys)[2]
     assert said.startswith("cluster: 127.0.0.4:1\n")
     assert "program's own profile" in run("generate", "systemd", "run", "--name", "a", "--", "true", capsys=capsys)[2]
-    logins, login = [], Access.login
+    logins, login = [], Access.auth_headers
 
     async def watched(access, url):
         logins.append(await login(access, url))
         return logins[-1]
 
-    monkeypatch.setattr(Access, "login", watched)
+    monkeypatch.setattr(Access, "auth_headers", watched)
     run("profile", "set", "prod", "schema.registry.url=http://127.0.0.2:1", "basic.auth.user.info=a:b", capsys=capsys)
     for more, sent in (("", True), ("--registry http://127.0.0.5:1", False)):
         logins.clear()
@@ -146,7 +146,7 @@ def test_up_says_that_bare_commands_go_elsewhere(prod_in_use, capsys, tmp_path):
     (tmp_path / "token").write_text("a")
     node = {"listeners": ["127.0.0.1:9092"], "console": "http://127.0.0.1:1", "token_file": str(tmp_path / "token")}
     node |= {"node": 1, "role": "voter", "leads": 0, "actors": [], "pid": os.getpid(), "advertises": ""}
-    announce([node], 1.0, tmp_path)
+    print_startup_banner([node], 1.0, tmp_path)
     said = capsys.readouterr().out
     assert "The profile prod is in use" in said and "-b 127.0.0.1:9092" in said
 
@@ -154,12 +154,14 @@ def test_up_says_that_bare_commands_go_elsewhere(prod_in_use, capsys, tmp_path):
 def test_no_profile_stays_in_use_that_cannot_name_a_cluster(prod_in_use, capsys):
     run("profile", "set", "bare", "client.id=x", capsys=capsys)
     assert [run("profile", "use", *words, capsys=capsys)[0] for words in (["bare"], ["gone"], [])] == [1, 3, 2]
-    assert profiles.in_use() == "prod"
+    assert profiles.active_profile_name() == "prod"
     profiles.path_of("prod").unlink()
     assert "'prod', is gone" in run("topic", "ls", capsys=capsys)[2]
     for ending in (["use", "--none"], ["delete", "test"]):
         run("profile", "use", "test", capsys=capsys)
-        assert "no profile is in use" in run("profile", *ending, capsys=capsys)[1] and not profiles.in_use()
+        assert (
+            "no profile is in use" in run("profile", *ending, capsys=capsys)[1] and not profiles.active_profile_name()
+        )
 
 
 def test_a_shell_begins_with_the_profile_in_use_and_stays_there(prod_in_use, capsys, monkeypatch):
@@ -168,12 +170,12 @@ def test_a_shell_begins_with_the_profile_in_use_and_stays_there(prod_in_use, cap
     monkeypatch.setattr("sys.stdin", io.StringIO("topic delete a -b 127.0.0.4:1\n"))
     assert run("shell", capsys=capsys)[2].startswith("error: cannot connect to 127.0.0.4:1"), "without the profile"
     monkeypatch.setattr("sys.stdin", io.StringIO("profile use test\n"))
-    assert "stays with its cluster" in run("shell", capsys=capsys)[2] and profiles.in_use() == "prod"
+    assert "stays with its cluster" in run("shell", capsys=capsys)[2] and profiles.active_profile_name() == "prod"
 
 
 def test_the_names_of_profiles_are_completed(prod_in_use):
     offers = ShellComplete(cli, {}, "logeion", "").get_completions(["profile", "use"], "t")
-    completer = ShellCompleter(LiveNames(Session("127.0.0.1:1", 1, "table")).of)
+    completer = ShellCompleter(LiveNames(Session("127.0.0.1:1", 1, "table")).names_of_kind)
     in_shell = completer.get_completions(Document("profile show t"), CompleteEvent())
     assert [offer.value for offer in offers] == [offer.text.strip() for offer in in_shell] == ["test"]
 
@@ -367,4 +369,4 @@ def test_a_user_without_a_home_is_told_what_to_set(capsys, monkeypatch):
 )
 def test_the_cipher_suites_of_java_get_the_names_of_openssl(suites, ciphers):
     expected = {"ssl.ciphers": ciphers} if ciphers else {"ssl.min.version": "TLSv1.3"}
-    assert translated({"ssl.cipher.suites": suites}) == expected
+    assert translate_settings({"ssl.cipher.suites": suites}) == expected

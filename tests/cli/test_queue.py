@@ -112,10 +112,10 @@ def test_a_second_redrive_at_the_same_time_is_refused_and_each_job_is_sent_once(
     letters = keep_dead_letters(client, name, copies=True)
     reject(client, name, name, 3)
     records(client, letters, 3)
-    send, refusals = Redrive._send, []
+    send, refusals = Redrive._resend_letters, []
 
     async def meanwhile(redrive: Redrive, *arguments: object) -> object:
-        monkeypatch.setattr(Redrive, "_send", send)
+        monkeypatch.setattr(Redrive, "_resend_letters", send)
         async with aio.connect(bootstrap) as other:
             assert (await other.admin.redrive_queue(name, dry_run=True)).sent == {name: 3}
             with pytest.raises(ClientError, match=r"another redrive of queue .* is running") as refused:
@@ -123,7 +123,7 @@ def test_a_second_redrive_at_the_same_time_is_refused_and_each_job_is_sent_once(
             refusals.append(refused)
         return await send(redrive, *arguments)
 
-    monkeypatch.setattr(Redrive, "_send", meanwhile)
+    monkeypatch.setattr(Redrive, "_resend_letters", meanwhile)
     assert client.admin.redrive_queue(name, to=retries).sent == {retries: 3} and refusals
     assert client.admin.redrive_queue(name, to=retries).sent == {}
     assert [record.value for record in records(client, retries, 3)] == [b"a", b"b", b"c"]
@@ -152,7 +152,7 @@ def test_a_slow_redrive_keeps_its_group_and_a_frozen_one_stops(
     async def main() -> None:
         async with aio.connect(bootstrap) as own:
             lock = group_lock.GroupLock(own.admin._cluster, group, "redrive")
-            async with lock.held():
+            async with lock.hold():
                 if beats:
                     await asyncio.sleep(7)  # nothing may happen
                 while not beats and (await own.admin.group(group)).members:

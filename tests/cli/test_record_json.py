@@ -10,9 +10,9 @@ import hypothesis.strategies as st
 import pytest
 from hypothesis import given, seed, settings
 
-from logeion.cli.kit.terminal import ACTING, harmless_json
-from logeion.cli.records.record_json import TIMESTAMP_MAX, Item, read_line
-from logeion.client.record_lines import iso, write_line
+from logeion.cli.kit.terminal import ACTING, escape_json_for_terminal
+from logeion.cli.records.record_json import TIMESTAMP_MAX, Item, parse_record_line
+from logeion.client.record_lines import format_iso_time, format_json_line
 from logeion.wire.records import Record
 
 CONTENT = st.none() | st.binary(max_size=20) | st.text(max_size=20).map(str.encode)
@@ -32,13 +32,13 @@ RECORDS = st.builds(
 @settings(max_examples=300, deadline=None, database=None)
 @given(RECORDS)
 def test_what_is_written_is_read_as_the_same_record(record: Record) -> None:
-    line = write_line("orders", 3, record)
+    line = format_json_line("orders", 3, record)
     assert "\n" not in line
-    for told in (line, harmless_json(line)):
-        item = read_line(told.encode())
+    for told in (line, escape_json_for_terminal(line)):
+        item = parse_record_line(told.encode())
         assert item == Item(record.value, record.key, item.headers, 3, record.timestamp)
         assert list(item.headers) == record.headers
-    assert not ACTING.search(harmless_json(line))
+    assert not ACTING.search(escape_json_for_terminal(line))
 
 
 @seed(1)
@@ -60,9 +60,9 @@ def test_text_has_the_fields_it_always_had_and_no_others(value: str, key: str | 
     record = Record(
         5, timestamp, None if key is None else key.encode(), value.encode(), [("name", b"text"), ("name", None)]
     )
-    told = json.loads(write_line("t", 0, record))
+    told = json.loads(format_json_line("t", 0, record))
     assert told | {"time": None} == before | {"time": None} and list(told) == list(before)
-    read = read_line(json.dumps(before, ensure_ascii=False).encode())
+    read = parse_record_line(json.dumps(before, ensure_ascii=False).encode())
     assert (read.key, read.value, read.timestamp_ms, list(read.headers)) == (
         record.key,
         record.value,
@@ -73,18 +73,18 @@ def test_text_has_the_fields_it_always_had_and_no_others(value: str, key: str | 
 
 @pytest.mark.parametrize("text", ['{"id": 1,  "price": 1.10, "é": [null]}', "[]", "12345678901234567890123", "false"])
 def test_json_that_is_no_text_is_published_as_it_is_written(text: str) -> None:
-    assert read_line(f'{{"key": {text} , "value": {text}}}'.encode()) == Item(text.encode(), text.encode())
+    assert parse_record_line(f'{{"key": {text} , "value": {text}}}'.encode()) == Item(text.encode(), text.encode())
 
 
 @pytest.mark.parametrize(
     "headers", ['{"a": "1", "b": null}', '["a", "1", "b", null]', '[{"key": "a", "value": "1"}, {"key": "b"}]']
 )
 def test_the_headers_of_other_tools_are_read(headers: str) -> None:
-    assert read_line(f'{{"headers": {headers}}}'.encode()).headers == [("a", b"1"), ("b", None)]
+    assert parse_record_line(f'{{"headers": {headers}}}'.encode()).headers == [("a", b"1"), ("b", None)]
 
 
 def test_bytes_that_are_no_text_are_shown_and_kept() -> None:
-    told = json.loads(write_line("t", 0, Record(0, -1, b"\xff", b"ok", [("caf\udce9", b"\xfe")])))
+    told = json.loads(format_json_line("t", 0, Record(0, -1, b"\xff", b"ok", [("caf\udce9", b"\xfe")])))
     assert (told["key"], told["key_base64"], told["value"]) == ("\\xff", "/w==", "ok")
     assert "value_base64" not in told and told["headers"] == [["caf\\xe9", "\\xfe"]]
     assert told["headers_base64"] == [["Y2Fm6Q==", "/g=="]]
@@ -102,7 +102,7 @@ def test_bytes_that_are_no_text_are_shown_and_kept() -> None:
     ],
 )
 def test_any_timestamp_can_be_shown(timestamp: int, told: str | None) -> None:
-    assert iso(timestamp) == told
+    assert format_iso_time(timestamp) == told
 
 
 @pytest.mark.parametrize(
@@ -125,4 +125,4 @@ def test_any_timestamp_can_be_shown(timestamp: int, told: str | None) -> None:
 )
 def test_a_line_that_is_no_record_says_why(line: str, cause: str) -> None:
     with pytest.raises(ValueError, match=re.escape(cause)):
-        read_line(line.encode())
+        parse_record_line(line.encode())

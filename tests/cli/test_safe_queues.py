@@ -16,7 +16,7 @@ import pytest
 import logeion
 import logeion.aio
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.queue_setup import RETRY_DELAY, TAKES_LETTERS, letters_topic
+from logeion.client.admin.queue_setup import RETRY_DELAY, TAKES_LETTERS, default_dead_letter_topic
 from tests.cli.test_usage import run
 from tests.client.brokers import some_broker
 from tests.client.queues import LOCK, PATIENCE_S, jobs, next_job, records, wait_until_finished
@@ -93,7 +93,7 @@ def test_first_workers_set_a_queue_up_together_and_keep_its_own_settings(client:
 
 
 def test_each_name_of_a_queue_gets_its_own_valid_topic(client: logeion.Client) -> None:
-    topics = {letters_topic(group) for group in ("a b", "a/b", "a-b", "ä", "x" * 250, "x" * 251)}
+    topics = {default_dead_letter_topic(group) for group in ("a b", "a/b", "a-b", "ä", "x" * 250, "x" * 251)}
     assert len(topics) == 6
     for topic in topics:
         client.admin.create_topic(topic, validate_only=True)
@@ -212,7 +212,7 @@ with logeion.connect() as client:
 """
     with running_job(tmp_path, bootstrap, name, python(program), environment={"PYTHONUNBUFFERED": "1"}) as runner:
         wait_until_finished(client, name)
-        until(lambda: runner.log.read_text().count("write to ada") == 10, PATIENCE_S, runner.tail)
+        until(lambda: runner.log.read_text().count("write to ada") == 10, PATIENCE_S, runner.log_tail)
         assert runner.instance(0).restarts == 0
     assert {letter.value for letter in records(client, f"dlq.{name}", 3)} == set(bad)
 

@@ -17,11 +17,11 @@ import logeion
 import logeion.testing
 from logeion.cli.kit.common import CliError
 from logeion.cli.main import main
-from logeion.cli.schemas.importing import references_first
+from logeion.cli.schemas.importing import sort_by_references
 from logeion.cli.shells.completer import ShellCompleter
 from logeion.cli.shells.names import LiveNames
 from logeion.cli.shells.session import Session
-from logeion.schemas.framing import VALUE_HEADER, prefix
+from logeion.schemas.framing import VALUE_HEADER, encode_schema_prefix
 from logeion.testing.running import Registry, Running
 from tests.client.fronts import HANG_UP, front_of
 from tests.harness.registry import Rest, record
@@ -117,7 +117,7 @@ def test_many_subjects_are_listed_and_completed(shell: Shell) -> None:
     shell.rest.register(names[0], '"long"')
     listed = json.loads(shell.ok("schema ls NAME-* -o json"))
     assert [row["version"] for row in listed] == [2] + 11 * [1]
-    completer = ShellCompleter(LiveNames(Session(shell.bootstrap, 30, "table")).of)
+    completer = ShellCompleter(LiveNames(Session(shell.bootstrap, 30, "table")).names_of_kind)
     for line in ("schema diff ", "produce t --key-subject "):
         offers = completer.get_completions(Document(f"{line}{shell.name}-1"), CompleteEvent())
         assert [offer.text.strip() for offer in offers] == names[10:]
@@ -217,7 +217,7 @@ def test_protobuf_with_a_reference_and_json_schema(shell: Shell) -> None:
 @pytest.mark.second_tier
 def test_protobuf_without_a_path_is_the_first_message(shell: Shell) -> None:
     text = 'syntax = "proto3"; message Order { string item = 1; } message Other {}'
-    start = prefix(shell.rest.register(shell.name, text, schemaType="PROTOBUF")["id"])
+    start = encode_schema_prefix(shell.rest.register(shell.name, text, schemaType="PROTOBUF")["id"])
     with logeion.connect(shell.bootstrap) as client, client.producer() as producer:
         producer.send(shell.name, start + b"\x0a\6teapot")
         producer.send(shell.name, start)
@@ -227,12 +227,12 @@ def test_protobuf_without_a_path_is_the_first_message(shell: Shell) -> None:
 @pytest.mark.second_tier
 def test_other_bytes_stay_as_they_are(shell: Shell, logeion_registry: Registry, logeion_broker: Running) -> None:
     found = shell.rest.register(shell.name, '"string"')
-    values = [bytes(8), prefix(2**31 - 1) + b"a", prefix(found["id"]) + b"\x7e", b"\0"]
+    values = [bytes(8), encode_schema_prefix(2**31 - 1) + b"a", encode_schema_prefix(found["id"]) + b"\x7e", b"\0"]
     for bootstrap in (shell.bootstrap, logeion_broker.bootstrap):
         with logeion.connect(bootstrap) as client, client.producer() as producer:
             for value in values:
                 producer.send(shell.name, value)
-            producer.send(shell.name, b"\2a", headers=[(VALUE_HEADER, prefix(found["guid"]))])
+            producer.send(shell.name, b"\2a", headers=[(VALUE_HEADER, encode_schema_prefix(found["guid"]))])
     raw = b"".join(value + b"\n" for value in values).decode("utf-8", "replace")
     done = shell.run("consume NAME")
     assert (done.code, done.out, done.err.count("note:")) == (0, raw + '"a"\n', 1)
@@ -319,4 +319,4 @@ def test_an_import_changes_nothing_in_a_target_with_subjects_of_its_own(shell: S
 @pytest.mark.parametrize(("version", "said"), [(1, "cycle"), (2, "missing version 2 of 'a'"), ("x", "invalid answer")])
 def test_an_import_refuses_broken_references(version: object, said: str) -> None:
     with pytest.raises(CliError, match=said):
-        references_first({("a", 1): {"references": [{"name": "A", "subject": "a", "version": version}]}})
+        sort_by_references({("a", 1): {"references": [{"name": "A", "subject": "a", "version": version}]}})

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from logeion import Client, TopicPartition, TransactionFatalError, connect
-from logeion.client.admin.transaction_info import ProducerInfo, TransactionInfo, hanging
+from logeion.client.admin.transaction_info import ProducerInfo, TransactionInfo, find_hanging_transactions
 from logeion.testing.plugin import TopicFactory
 from tests.cli.commands import as_json, logeion
 from tests.client.transactions import committed
@@ -74,5 +74,5 @@ def test_a_transaction_hangs_if_its_coordinator_lacks_the_partition_or_is_overdu
     state: str, partition: int, now_ms: int, ids: list[str | None]
 ) -> None:
     info = TransactionInfo("id", state, 7, 1, 0, 10_000, 0, [TopicPartition("t", partition)])
-    found = hanging([ProducerInfo("t", 0, 7, 0, 0, 0, 0, open_from=5)], [info], now_ms)
+    found = find_hanging_transactions([ProducerInfo("t", 0, 7, 0, 0, 0, 0, open_from=5)], [info], now_ms)
     assert [transaction.transactional_id for transaction in found] == ids

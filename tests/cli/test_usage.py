@@ -16,7 +16,7 @@ from logeion.cli.kit import other_words
 from logeion.cli.kit.common import as_cli_error
 from logeion.cli.kit.examples import EXAMPLES, FIRST_STEPS
 from logeion.cli.main import COMMANDS, cli, main
-from logeion.cli.shells.session import resolve
+from logeion.cli.shells.session import resolve_command
 from logeion.client.errors import ConnectError, DeadlineError
 from logeion.errors import (
     ClusterAuthorizationFailedError,
@@ -155,8 +155,8 @@ def test_the_words_of_rpk_get_a_hint_at_ours(typed: str, hint: str, capsys: pyte
 
 def test_each_hint_names_a_command_and_hides_none() -> None:
     for theirs, ours in other_words.COMMANDS.items():
-        assert resolve(theirs.split())[1] < len(theirs.split()), theirs
-        command, _ = resolve(ours.split())
+        assert resolve_command(theirs.split())[1] < len(theirs.split()), theirs
+        command, _ = resolve_command(ours.split())
         options = {word for word in ours.split() if word.startswith("-")}
         assert options <= {name for parameter in command.params for name in parameter.opts}, ours
         assert ours == "--version" or not isinstance(command, click.Group), ours

@@ -92,7 +92,7 @@ class FakeCluster(Cluster):
             topic_id = self.ids.get(name, name.ljust(32))
             rows.append(apis.MetadataResponseTopic(error_code=code, name=name, topic_id=topic_id, partitions=entries))
         brokers = [apis.MetadataResponseBroker(node_id=node, host="fake", port=node) for node in (1, 2)]
-        self.metadata.apply(apis.MetadataResponse(brokers=brokers, topics=rows), everything=topics is None)
+        self.metadata.apply_response(apis.MetadataResponse(brokers=brokers, topics=rows), everything=topics is None)
 
     async def call(
         self,

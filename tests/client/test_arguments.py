@@ -10,7 +10,7 @@ from typing import Literal
 import pytest
 
 from logeion import ConfigError, Topic, TopicPartition
-from logeion.client.arguments import checked_argument, checks_arguments
+from logeion.client.arguments import checks_arguments, coerce_argument
 from logeion.client.topics import TopicName
 
 ORDERS = Topic("orders")
@@ -34,7 +34,7 @@ ORDERS = Topic("orders")
     ],
 )
 def test_a_value_with_a_plain_meaning_is_converted(value, hint, expected):
-    found = checked_argument("x", value, hint)
+    found = coerce_argument("x", value, hint)
     assert (found, type(found)) == (expected, type(expected))
 
 
@@ -54,7 +54,7 @@ def test_a_value_with_a_plain_meaning_is_converted(value, hint, expected):
 )
 def test_a_wrong_type_is_a_type_error_and_a_config_error(value, hint, message):
     with pytest.raises(TypeError) as raised:
-        checked_argument("x", value, hint)
+        coerce_argument("x", value, hint)
     assert str(raised.value) == message
     assert isinstance(raised.value, ConfigError)
 

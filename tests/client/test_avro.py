@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 
 import logeion
 from logeion.client.codecs import SchemaDefinition, schema_codec
-from logeion.schemas import incompatibilities, parse
+from logeion.schemas import find_incompatibilities, parse
 
 
 class State(enum.Enum):
@@ -96,7 +96,9 @@ def written(schema: Any, value: object) -> bytes:
 
 
 def read_as(kind: Any, schema: Any, value: object) -> Any:
-    return schema_codec(kind, "avro").decoder(SchemaDefinition("AVRO", json.dumps(schema)))(written(schema, value))
+    return schema_codec(kind, "avro").build_decoder(SchemaDefinition("AVRO", json.dumps(schema)))(
+        written(schema, value)
+    )
 
 
 def record(name: str, /, **fields: Any) -> dict[str, Any]:
@@ -136,7 +138,7 @@ def test_each_cut_of_a_payload_is_an_error() -> None:
 
 def test_a_few_bytes_cannot_claim_much_memory_or_the_whole_stack() -> None:
     schema = record("Card", number="string", nothing={"type": "array", "items": "null"}, next=["null", "Card"])
-    decode = schema_codec(Card, "avro").decoder(SchemaDefinition("AVRO", json.dumps(schema)))
+    decode = schema_codec(Card, "avro").build_decoder(SchemaDefinition("AVRO", json.dumps(schema)))
     with pytest.raises(ValueError, match="hold no data"):
         decode(b"\0" + written("long", 2**60))
     with pytest.raises(ValueError, match="too deeply"):
@@ -146,9 +148,9 @@ def test_a_few_bytes_cannot_claim_much_memory_or_the_whole_stack() -> None:
     for level in range(1, 25):
         doubling = record(f"n{level}.Card", x=doubling, y=f"n{level - 1}.Card")
     source = SchemaDefinition("AVRO", json.dumps(record("Card", number="string", x=doubling)))
-    assert schema_codec(Card, "avro").decoder(source)(b"\0") == Card("")
+    assert schema_codec(Card, "avro").build_decoder(source)(b"\0") == Card("")
     with pytest.raises(ValueError, match="too many values"):
-        schema_codec(Tree, "avro").decoder(source)(b"\0")
+        schema_codec(Tree, "avro").build_decoder(source)(b"\0")
 
 
 class Tree(msgspec.Struct):
@@ -224,10 +226,10 @@ class After(msgspec.Struct):
 
 def test_a_newer_class_reads_older_records() -> None:
     old, new = schema_codec(Before, "avro"), schema_codec(After, "avro")
-    assert not incompatibilities("BACKWARD", parse("AVRO", new.source.text), [(1, parse("AVRO", old.source.text))])
-    assert new.decoder(old.source)(old.encode(Before("a", 2, {"k": [Card("1"), None]}))) == After(2.0, "a")
+    assert not find_incompatibilities("BACKWARD", parse("AVRO", new.source.text), [(1, parse("AVRO", old.source.text))])
+    assert new.build_decoder(old.source)(old.encode(Before("a", 2, {"k": [Card("1"), None]}))) == After(2.0, "a")
     with pytest.raises(ValueError, match="has no name: give that field a default"):
-        old.decoder(new.source)(new.encode(After(2.0, "a")))
+        old.build_decoder(new.source)(new.encode(After(2.0, "a")))
 
 
 MOMENT = datetime(2030, 1, 2, 3, 4, 5, 6000, tzinfo=UTC)

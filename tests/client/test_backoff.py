@@ -31,13 +31,13 @@ def test_the_wait_doubles_from_50_ms_to_a_second_and_begins_anew_once_it_is_reac
     pace, now, waits = Backoff(lambda: 0.0), 0.0, []
     assert pace.wait_s(BROKER, now) == 0.0
     for _ in range(8):
-        pace.failed(BROKER, now, REFUSED)
+        pace.on_connect_failed(BROKER, now, REFUSED)
         waits.append(round(pace.wait_s(BROKER, now), 3))
         now += waits[-1]
         assert pace.wait_s(BROKER, now) == pytest.approx(0, abs=1e-9) and pace.wait_s(OTHER, now) == 0.0
     assert waits == [0.05, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0, 1.0]
-    pace.reached(BROKER)
-    pace.failed(BROKER, now, REFUSED)
+    pace.on_connected(BROKER)
+    pace.on_connect_failed(BROKER, now, REFUSED)
     assert pace.wait_s(BROKER, now) == pytest.approx(0.05)
 
 
@@ -48,7 +48,7 @@ def test_clients_that_lost_a_broker_together_do_not_come_back_together() -> None
         now = 0.0
         for _ in range(8):
             now += pace.wait_s(BROKER, now)
-            pace.failed(BROKER, now, REFUSED)
+            pace.on_connect_failed(BROKER, now, REFUSED)
         waits.add(pace.wait_s(BROKER, now))
     assert len(waits) > 10 and all(0.8 <= wait <= 1.0 for wait in waits)
 
@@ -56,27 +56,27 @@ def test_clients_that_lost_a_broker_together_do_not_come_back_together() -> None
 def test_attempts_side_by_side_count_as_one() -> None:
     pace = Backoff(lambda: 0.0)
     for _ in range(5):
-        pace.failed(BROKER, 0.01, REFUSED)
-    assert pace.wait_s(BROKER, 0.01) == pytest.approx(0.05) and pace.trouble(BROKER) is REFUSED
+        pace.on_connect_failed(BROKER, 0.01, REFUSED)
+    assert pace.wait_s(BROKER, 0.01) == pytest.approx(0.05) and pace.last_error(BROKER) is REFUSED
 
 
 def test_a_trouble_is_asked_about_until_a_quarter_after_its_end_and_rarely_if_it_stays() -> None:
     for lasts in (0.1, 1.0, 3.0):
         troubles, now, asked = Troubles(), 0.0, 0
         while now < lasts:
-            now += troubles.wait_s("a leader", now)
+            now += troubles.retry_delay_s("a leader", now)
             asked += 1
         assert now <= lasts * 1.25 + 0.02 and asked < 25
-    waits = [troubles.wait_s("a leader", now + second) for second in range(10)]
-    assert waits[-1] == 1.0 and troubles.wait_s("another", now) == 0.02
-    assert troubles.wait_s("a leader", now + 9 + OVER_S) == 0.02, "that is a new one"
+    waits = [troubles.retry_delay_s("a leader", now + second) for second in range(10)]
+    assert waits[-1] == 1.0 and troubles.retry_delay_s("another", now) == 0.02
+    assert troubles.retry_delay_s("a leader", now + 9 + OVER_S) == 0.02, "that is a new one"
     assert len(troubles._known) == 1
 
 
 def test_addresses_that_nobody_tries_any_more_are_forgotten() -> None:
     pace = Backoff()
     for port in range(100):
-        pace.failed(Address("a", port), port * FORGOTTEN_S / 10, REFUSED)
+        pace.on_connect_failed(Address("a", port), port * FORGOTTEN_S / 10, REFUSED)
     assert len(pace._failures) <= 10
 
 
@@ -94,7 +94,7 @@ class Peers:
             raise ConnectError(str(address), learned_from, "Connection refused", "start it")
         return self
 
-    closed, silent_s = False, 0.0
+    closed, oldest_request_age_s = False, 0.0
 
     def close(self) -> None: ...
 
@@ -138,7 +138,7 @@ def test_a_broker_that_is_up_is_not_kept_waiting_by_one_that_is_away(monkeypatch
 
     async def main() -> float:
         cluster = Cluster("a:1,b:1")
-        cluster._backoff.failed(BROKER, asyncio.get_running_loop().time(), REFUSED)
+        cluster._backoff.on_connect_failed(BROKER, asyncio.get_running_loop().time(), REFUSED)
         peers.up.add(OTHER)
         began = asyncio.get_running_loop().time()
         await cluster.any_connection()

@@ -11,7 +11,7 @@ import logeion
 from logeion import errors
 from logeion.client.net import backoff
 from logeion.client.net.addresses import Address
-from logeion.client.security import security_of
+from logeion.client.security import security_from_settings
 from tests.harness.secured import Secrets, addresses_of, secured_broker
 
 
@@ -27,7 +27,7 @@ def addresses(files):
 
 
 def tls_settings(files, name):
-    own = files.authority.issue(name)
+    own = files.authority.issue_certificate(name)
     named = {"ssl_cafile": files.authority.cert_file, "ssl_certfile": own.cert_file, "ssl_keyfile": own.key_file}
     return {"security_protocol": "SSL", **named}
 
@@ -70,20 +70,20 @@ def test_a_client_warns_while_its_certificate_is_expired_and_reads_the_renewed_o
     files, addresses, caplog, monkeypatch
 ):
     monkeypatch.setattr(backoff, "WARN_AFTER_S", 0.1)
-    settings, issue = tls_settings(files, "carol"), files.authority.issue
+    settings, issue = tls_settings(files, "carol"), files.authority.issue_certificate
     asyncio.run(outlast(addresses["SSL"], settings, lambda: issue("carol", days=-1), lambda: issue("carol"), caplog))
     assert "certificate" in caplog.text
 
 
 def test_the_last_good_certificate_stays_while_a_file_is_damaged_or_missing(files, caplog):
     settings = tls_settings(files, "dave")
-    security = security_of(settings)
+    security = security_from_settings(settings)
     first = security.tls
     settings["ssl_keyfile"].write_text("half a key")
     assert security.tls is security.tls is first
     settings["ssl_keyfile"].unlink()
     assert security.tls is first and caplog.text.count("stay in use") == 1
-    files.authority.issue("dave")
+    files.authority.issue_certificate("dave")
     assert security.tls is not first
 
 
@@ -91,10 +91,10 @@ def test_a_lasting_outage_gets_one_warning_for_each_cause():
     attempts, address = backoff.Backoff(), Address("127.0.0.1", 1)
 
     def warns(now, cause):
-        attempts.failed(address, now, logeion.ConnectError(str(address), "metadata", cause, ""))
-        return attempts.take_warning(address) is not None
+        attempts.on_connect_failed(address, now, logeion.ConnectError(str(address), "metadata", cause, ""))
+        return attempts.pop_outage_warning(address) is not None
 
     assert not warns(0, "a") and not warns(20, "a")
     for began in (30, 60):
-        attempts.reached(address)
+        attempts.on_connected(address)
         assert [at for at, cause in enumerate("aaaaba") if warns(began + 5 * at, cause)] == [2, 4]

@@ -114,7 +114,7 @@ def test_versions_are_the_newest_that_both_speak() -> None:
         assert isinstance(answer, MetadataResponse) and answer.cluster_id == "c"
         connection.close()
         with pytest.raises(ConnectionLostError, match="is closed"):
-            connection.send_unanswered(METADATA, MetadataRequest())
+            connection.send_without_response(METADATA, MetadataRequest())
 
     with_peer([version_answer, metadata_answer], work)
 
@@ -181,7 +181,7 @@ def test_nothing_is_sent_until_a_throttle_is_over_and_deadlines_begin_then() -> 
         assert 0 < throttled_s(connection) <= 0.6
         # Shorter than the throttle, and two of them: they leave in their order.
         answers = [connection.send(METADATA, MetadataRequest(), timeout_s=0.3) for _ in range(2)]
-        assert connection.silent_s == 0.0
+        assert connection.oldest_request_age_s == 0.0
         await asyncio.gather(*answers)
         assert len(asked) == 2 and min(asked) >= told + 0.5
         assert throttled_s(connection) == 0.0
@@ -225,19 +225,19 @@ def test_who_sends_without_answers_is_told_when_the_socket_takes_more(end: bool)
     async def work(address: Address) -> None:
         connection = await opened(address)
         assert connection.writable
-        await connection.drained()
+        await connection.wait_until_drained()
         large = MetadataRequest(topics=[MetadataRequestTopic(name="t" * 1000) for _ in range(1000)])
         sent = 0
         while connection.writable:  # the peer reads the first, and the system keeps some more
-            connection.send_unanswered(METADATA, large)
+            connection.send_without_response(METADATA, large)
             sent += 1
             assert sent < 100, "more was sent than a socket can buffer"
             await asyncio.sleep(0.05)
         told: list[int] = []
         tell = functools.partial(told.append, 1)
-        connection.when_writable(tell)
-        connection.when_writable(tell)
-        draining = asyncio.create_task(connection.drained())
+        connection.call_when_writable(tell)
+        connection.call_when_writable(tell)
+        draining = asyncio.create_task(connection.wait_until_drained())
         await asyncio.sleep(0.05)  # nothing may happen
         assert not told and not draining.done()
         if end:
@@ -246,7 +246,7 @@ def test_who_sends_without_answers_is_told_when_the_socket_takes_more(end: bool)
             reads.set()
         await asyncio.wait_for(draining, 10)
         assert told == [1] and connection.closed == end
-        connection.when_writable(tell)
+        connection.call_when_writable(tell)
         await asyncio.sleep(0)
         assert told == [1, 1]
         connection.close()
@@ -258,7 +258,7 @@ def test_who_sends_without_answers_is_told_when_the_socket_takes_more(end: bool)
 def test_a_connection_is_drained_only_when_the_transport_below_tls_is_empty() -> None:
     connection = Mock(closed=False, writable=True)
     sizes = connection._socket.get_write_buffer_size = Mock(side_effect=[9, 0])
-    waiting_clock.run(Connection.drained(connection))
+    waiting_clock.run(Connection.wait_until_drained(connection))
     assert sizes.call_count == 2
 
 

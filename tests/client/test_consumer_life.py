@@ -477,9 +477,9 @@ def test_a_pattern_with_latest_reads_all_of_a_new_topic_and_polls_through_an_out
         with in_time():
             assert [consumer.poll(100) for _ in range(3)] == [{}] * 3
         faults.clear()
-        monkeypatch.setattr(consumer, "_matching", lambda _: asyncio.sleep(0, consumer._topics))
+        monkeypatch.setattr(consumer, "_fetch_matching_topics", lambda _: asyncio.sleep(0, consumer._topics))
         filled(client, f"{name}-new")
-        monkeypatch.delattr(consumer, "_matching")
+        monkeypatch.delattr(consumer, "_fetch_matching_topics")
         topics = []
         until(
             lambda: (

@@ -26,7 +26,7 @@ def test_an_unknown_high_watermark_is_not_the_end_of_an_input() -> None:
         cluster.write("a", 0, [b"0", b"1"])
         reader = Reader(cluster)
         try:
-            reader.place(A0, 0, (await reader.spans([A0]))[A0])
+            reader.assign_at_offset(A0, 0, (await reader.fetch_offset_ranges([A0]))[A0])
             while cluster.count(FETCH) < 3:
                 assert (await reader.poll([[A0]], 0))[A0].lag == 2
         finally:

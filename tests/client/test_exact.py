@@ -15,7 +15,7 @@ import pytest
 from pydantic import BaseModel, Field, create_model
 
 from logeion import ConfigError, Topic, streams
-from logeion.client.codecs.exact import Coding, exact
+from logeion.client.codecs.exact import Coding, build_round_trip_encoder
 from tests.client import round_trips
 from tests.harness.protos import message_class
 
@@ -263,7 +263,7 @@ def test_a_plain_value_is_not_decoded() -> None:
     ):
         for each in (writer, "avro"):
             coding = Coding(lambda value: b"written", lambda data: pytest.fail("decoded"), each)
-            assert exact(kind, coding, converts=False)(kind(**given)) == b"written"
+            assert build_round_trip_encoder(kind, coding, converts=False)(kind(**given)) == b"written"
 
 
 @pytest.mark.parametrize("codec", ["json", "msgpack"])

@@ -278,7 +278,7 @@ def test_a_handler_may_wait_for_its_send_while_the_clients_thread_logs(client, s
     class Publish(logging.Handler):
         def emit(self, record):
             if record.msg == "of the program":
-                background.background().loop.call_soon_threadsafe(logger.warning, "of the client")
+                background.get_background_loop().loop.call_soon_threadsafe(logger.warning, "of the client")
             producer.send(small, record.msg.encode()).result(60)
             sent.append(record.msg)
 

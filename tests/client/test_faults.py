@@ -19,7 +19,7 @@ import pytest
 import logeion
 from logeion.client.errors import ClosedError, ConnectError, ConnectionLostError, DeadlineError
 from logeion.client.net.addresses import Address
-from logeion.client.net.connection import CHECK_THE_BROKER, _hint
+from logeion.client.net.connection import CHECK_THE_BROKER, _connect_failure_hint
 from logeion.errors import LogeionError, TopicAuthorizationFailedError
 from logeion.testing import Broker, Cluster, Fault, Faults, TopicFactory
 from tests.client.traffic import PARTITIONS, READERS, WITHIN_S, traffic
@@ -213,7 +213,7 @@ def test_nobody_at_the_address_no_such_name_and_no_kafka_there() -> None:
 
 
 def test_logeion_up_is_no_advice_for_another_host() -> None:
-    assert _hint(ConnectionRefusedError(), Address("10.0.0.1", 9093), "bootstrap") == CHECK_THE_BROKER
+    assert _connect_failure_hint(ConnectionRefusedError(), Address("10.0.0.1", 9093), "bootstrap") == CHECK_THE_BROKER
 
 
 def test_each_of_several_addresses_says_what_was_wrong_with_it() -> None:

@@ -29,64 +29,64 @@ def forgotten(ask: Asked) -> set[TopicPartition]:
 
 def test_the_first_fetch_says_everything_and_the_next_only_what_changed() -> None:
     session = FetchSession()
-    ask = session.ask({A: (5, 100, 1), B: (0, 100, 1)})
+    ask = session.build_request_fields({A: (5, 100, 1), B: (0, 100, 1)})
     assert (ask.session_id, ask.session_epoch) == (0, 0) and named(ask) == {A: 5, B: 0}
-    assert session.answered(0, 77)
-    ask = session.ask({A: (9, 100, 1), B: (0, 100, 1), C: (1, 100, 1)})
+    assert session.on_response(0, 77)
+    ask = session.build_request_fields({A: (9, 100, 1), B: (0, 100, 1), C: (1, 100, 1)})
     assert (ask.session_id, ask.session_epoch) == (77, 1)
     assert named(ask) == {A: 9, C: 1} and forgotten(ask) == set()
-    assert session.answered(0, 77)
-    ask = session.ask({A: (9, 100, 1)})
+    assert session.on_response(0, 77)
+    ask = session.build_request_fields({A: (9, 100, 1)})
     assert ask.session_epoch == 2 and named(ask) == {} and forgotten(ask) == {B, C}
 
 
 def test_a_session_names_its_topics_in_one_way_and_ends_with_the_id_of_one() -> None:
     session = FetchSession()
     for ids, epoch in ((None, 0), ({"t": "1", "u": "2"}, 0), ({"t": "1", "u": "2"}, 1), ({"t": "3", "u": "2"}, 0)):
-        ask = session.ask({A: (5, 100, 1), C: (0, 100, 1)}, ids)
-        assert ask.session_epoch == epoch and session.answered(0, 77)
+        ask = session.build_request_fields({A: (5, 100, 1), C: (0, 100, 1)}, ids)
+        assert ask.session_epoch == epoch and session.on_response(0, 77)
     assert [topic.topic_id for topic in ask.topics] == ["3", "2"]
-    assert [topic.topic_id for topic in session.ask({A: (5, 100, 1)}, {"t": "3"}).forgotten] == ["2"]
+    assert [topic.topic_id for topic in session.build_request_fields({A: (5, 100, 1)}, {"t": "3"}).forgotten] == ["2"]
 
 
 def test_without_sessions_every_fetch_says_everything() -> None:
     session = FetchSession()
     for _ in range(3):
-        ask = session.ask({A: (5, 100, 1)})
+        ask = session.build_request_fields({A: (5, 100, 1)})
         assert (ask.session_id, ask.session_epoch) == (0, 0) and named(ask) == {A: 5}
-        assert session.answered(0, 0)
+        assert session.on_response(0, 0)
 
 
 def test_a_session_that_is_lost_begins_again_at_once() -> None:
     for code in (Code.FETCH_SESSION_ID_NOT_FOUND, Code.INVALID_FETCH_SESSION_EPOCH):
         session = FetchSession()
-        session.ask({A: (5, 100, 1)})
-        session.answered(0, 77)
-        session.ask({A: (6, 100, 1)})
-        assert not session.answered(code, 0)
-        ask = session.ask({A: (6, 100, 1)})
+        session.build_request_fields({A: (5, 100, 1)})
+        session.on_response(0, 77)
+        session.build_request_fields({A: (6, 100, 1)})
+        assert not session.on_response(code, 0)
+        ask = session.build_request_fields({A: (6, 100, 1)})
         assert (ask.session_id, ask.session_epoch) == (0, 0) and named(ask) == {A: 6}
 
 
 def test_no_answer_and_an_error_begin_again() -> None:
     session = FetchSession()
-    session.ask({A: (5, 100, 1)})
-    session.answered(0, 77)
-    session.broken()
-    assert session.ask({A: (5, 100, 1)}).session_epoch == 0
-    session.answered(0, 78)
-    session.ask({A: (5, 100, 1)})
-    assert session.answered(3, 0)
-    assert session.ask({A: (5, 100, 1)}).session_epoch == 0
+    session.build_request_fields({A: (5, 100, 1)})
+    session.on_response(0, 77)
+    session.reset()
+    assert session.build_request_fields({A: (5, 100, 1)}).session_epoch == 0
+    session.on_response(0, 78)
+    session.build_request_fields({A: (5, 100, 1)})
+    assert session.on_response(3, 0)
+    assert session.build_request_fields({A: (5, 100, 1)}).session_epoch == 0
 
 
 def test_the_epoch_goes_round_without_beginning_again() -> None:
     session = FetchSession()
-    session.ask({A: (5, 100, 1)})
-    session.answered(0, 77)
+    session.build_request_fields({A: (5, 100, 1)})
+    session.on_response(0, 77)
     session.epoch = LAST_EPOCH
-    session.ask({A: (5, 100, 1)})
-    session.answered(0, 77)
+    session.build_request_fields({A: (5, 100, 1)})
+    session.on_response(0, 77)
     assert session.epoch == 1 and session.session_id == 77
 
 
@@ -96,9 +96,9 @@ def test_a_broker_that_only_hears_changes_knows_what_is_wanted() -> None:
         session, broker, count = FetchSession(), dict[TopicPartition, tuple[int, int]](), 0
         for _ in range(60):
             wanted = {tp: (dice.randrange(4), 100, dice.randrange(2)) for tp in (A, B, C) if dice.random() < 0.7}
-            ask = session.ask(wanted)
+            ask = session.build_request_fields(wanted)
             if dice.random() < 0.1:
-                session.broken()
+                session.reset()
                 continue
             if ask.session_epoch == 0:
                 broker, count = told(ask), 1
@@ -109,4 +109,4 @@ def test_a_broker_that_only_hears_changes_knows_what_is_wanted() -> None:
                 for tp in forgotten(ask):
                     del broker[tp]
             assert broker == {tp: (offset, epoch) for tp, (offset, _, epoch) in wanted.items()}, seed
-            session.answered(0, 5)
+            session.on_response(0, 5)

@@ -22,6 +22,6 @@ def test_a_group_that_a_broker_without_the_new_protocol_does_not_have_is_not_fou
             raise UnsupportedVersionError("the broker speaks no version of it")
         return DescribeGroupsResponse(groups=[DescribedGroup(group_id=group, group_state="Dead")])
 
-    monkeypatch.setattr(GroupOffsets, "ask", ask)
+    monkeypatch.setattr(GroupOffsets, "call_coordinator", ask)
     with pytest.raises(GroupIdNotFoundError, match="no group 'nobody'"):
         asyncio.run(Groups(None).group("nobody"))  # type: ignore[arg-type]

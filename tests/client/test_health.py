@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from logeion.client.admin.health import Health, judge
+from logeion.client.admin.health import Health, evaluate_health
 from logeion.client.admin.operations import ClusterState, NodeState, PartitionState
 
 NODES = tuple(NodeState(node, "h", 9091 + node, None, False) for node in (1, 2, 3))
@@ -18,7 +18,7 @@ def verdict(
     least: int = 2,
     adding: dict[tuple[str, int], int] | None = None,
 ) -> Health:
-    return judge(ClusterState("c", 1, nodes), controller, partitions, {"orders": least}, adding or {})
+    return evaluate_health(ClusterState("c", 1, nodes), controller, partitions, {"orders": least}, adding or {})
 
 
 def test_a_whole_cluster_is_healthy() -> None:
@@ -40,7 +40,7 @@ def test_a_fenced_node_is_named_and_one_of_which_nobody_tells_is_not() -> None:
 
 
 def test_a_node_that_does_not_answer_is_named() -> None:
-    found = judge(ClusterState("c", 1, NODES), 1, [WHOLE], {}, {}, [2])
+    found = evaluate_health(ClusterState("c", 1, NODES), 1, [WHOLE], {}, {}, [2])
     assert not found.healthy and found.problems == ["node 2 does not answer at h:9093"]
 
 

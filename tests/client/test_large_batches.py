@@ -60,17 +60,17 @@ def deliver(acc: Accumulator, broker: SmallPartition, fates: str = "") -> None:
             acc.set_producer_id(ids, 0)
             ids += 1
         acc.close_batches(0.0, flush=True)
-        batch = acc.take(SLOT, 0.0)
+        batch = acc.take_next_batch(SLOT, 0.0)
         if batch is not None:
-            data, chosen = acc.bytes_of(batch), next(fate, "s")
+            data, chosen = acc.serialize_batch(batch), next(fate, "s")
             answer = broker.append(data) if chosen != "l" else 0
             flying.append((batch, ConnectionLostError("lost") if chosen in "lr" else answer))
         if flying and (batch is None or len(flying) == 5):
             landed, result = flying.pop(0)
             if isinstance(result, LogeionError):
-                acc.failed(landed, result, 0.0, 0.0)
+                acc.retry_or_fail_batch(landed, result, 0.0, 0.0)
             else:
-                acc.succeeded(landed, result)
+                acc.on_batch_acknowledged(landed, result)
         if acc.empty:
             return
     raise AssertionError("it does not come to an end")
@@ -129,15 +129,15 @@ def test_a_batch_that_may_have_been_written_is_sent_whole_and_its_parts_not_unde
     acc = accumulator(batch_bytes=1000)
     (first, second) = deliveries(acc, [b"a", b"b"])
     acc.close_batches(0.0, flush=True)
-    whole = acc.take(SLOT, 0.0)
+    whole = acc.take_next_batch(SLOT, 0.0)
     assert whole is not None
-    acc.failed(whole, ConnectionLostError("lost"), 0.0, 0.0)
+    acc.retry_or_fail_batch(whole, ConnectionLostError("lost"), 0.0, 0.0)
     acc.sizes.limits["orders"] = 10
-    assert acc.take(SLOT, 0.0) is whole, "the broker knows it by its sequence"
-    assert acc.failed(whole, MessageTooLargeError("the limit was lowered"), 0.0, 0.0)
-    part = acc.take(SLOT, 0.0)
+    assert acc.take_next_batch(SLOT, 0.0) is whole, "the broker knows it by its sequence"
+    assert acc.retry_or_fail_batch(whole, MessageTooLargeError("the limit was lowered"), 0.0, 0.0)
+    part = acc.take_next_batch(SLOT, 0.0)
     assert part is not None and numbers(acc, part) == (7, 0, 0) and len(part.entries) == 1
-    assert not acc.failed(part, OutOfOrderSequenceNumberError("gap"), 0.0, 0.0), "it may be there"
+    assert not acc.retry_or_fail_batch(part, OutOfOrderSequenceNumberError("gap"), 0.0, 0.0), "it may be there"
     assert first.done() and not second.done()
 
 

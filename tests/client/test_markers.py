@@ -32,12 +32,12 @@ def test_a_commit_passes_markers_but_no_unfinished_record_and_never_goes_back(st
         if step in ("record", "marker"):
             arrive(step == "marker")
         elif unfinished and step == "finish":
-            position.progress.finish(unfinished.pop(0) + 1)
+            position.progress.mark_finished(unfinished.pop(0) + 1)
         elif unfinished:
             before, position = position, Position(position.tp, unfinished.pop(), None)
-            position.follow(before)
+            position.inherit_state(before)
             arrive(False)
-        assert last <= (last := position.progress.committable)
+        assert last <= (last := position.progress.committable_offset)
         assert last <= unfinished[0] if unfinished else last == (position.next_record or -1)
 
 

@@ -188,7 +188,7 @@ def test_a_commit_in_on_revoked_takes_what_is_given_up_along() -> None:
             member = records.member
             assert member is not None
             membership: Any = member._membership
-            membership.rejoin()
+            membership.request_rejoin()
             cluster.codes[HEARTBEAT] = [27]  # REBALANCE_IN_PROGRESS
             reading = asyncio.create_task(next_record(records))
             await until(lambda: sorted(revoked) == [A0, A1])

@@ -20,7 +20,7 @@ from logeion.client.consumer.assignors import (
 )
 from logeion.client.consumer.classic_membership import ClassicMembership
 from logeion.client.positions import TopicPartition
-from logeion.client.settings import ProducerSettings, StandaloneConsumerSettings, checked
+from logeion.client.settings import ProducerSettings, StandaloneConsumerSettings, validate_settings
 from logeion.client.topics import DecodeError, Topic
 from logeion.wire.apis import JoinGroupResponse, JoinGroupResponseMember, SyncGroupResponse
 from logeion.wire.records import Record as RawRecord
@@ -34,7 +34,7 @@ class Order(msgspec.Struct):
 
 def test_settings_are_taken_by_their_dotted_names_and_as_text() -> None:
     config = {"bootstrap.servers": "a:1", "group.id": "g", "enable.auto.commit": "false", "fetch.min.bytes": "7"}
-    assert checked(StandaloneConsumerSettings, {"client_id": "c"}, config) == {
+    assert validate_settings(StandaloneConsumerSettings, {"client_id": "c"}, config) == {
         "client_id": "c",
         "bootstrap_servers": "a:1",
         "group_id": "g",
@@ -58,7 +58,7 @@ def test_settings_that_make_no_sense_are_refused(
     given_settings: dict[str, object], config: dict[str, str] | None, told: str
 ) -> None:
     with pytest.raises(errors.ConfigError, match=told):
-        checked(ProducerSettings, given_settings, config)
+        validate_settings(ProducerSettings, given_settings, config)
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test_values_of_a_list_and_settings_that_cannot_be_had_are_explained(
     given_settings: dict[str, object], config: dict[str, str] | None, told: str
 ) -> None:
     with pytest.raises(errors.ConfigError, match=told):
-        checked(StandaloneConsumerSettings, given_settings, config)
+        validate_settings(StandaloneConsumerSettings, given_settings, config)
 
 
 def test_a_list_leaves_room_for_what_else_its_setting_may_be() -> None:
@@ -86,10 +86,10 @@ def test_a_list_leaves_room_for_what_else_its_setting_may_be() -> None:
         return 0
 
     for given_settings in ({"partitioner": mine}, {"compression_type": None}, {"acks": 1}, {"acks": -1}):
-        assert checked(ProducerSettings, given_settings) == given_settings
+        assert validate_settings(ProducerSettings, given_settings) == given_settings
     with pytest.raises(errors.ConfigError, match="did you mean murmur2"):
-        checked(ProducerSettings, {"partitioner": "murmur"})
-    assert checked(ProducerSettings, {}, {"acks": "1"}) == {"acks": 1}
+        validate_settings(ProducerSettings, {"partitioner": "murmur"})
+    assert validate_settings(ProducerSettings, {}, {"acks": "1"}) == {"acks": 1}
 
 
 class Model:
@@ -207,39 +207,42 @@ def answered(member: str, leader: str, generation: int, members_: dict[str, Subs
 
 def test_a_member_gets_its_id_joins_leads_and_follows_what_it_is_told() -> None:
     machine = ClassicMembership("g", ["t"], assignors=["cooperative-sticky"])
-    assert machine.leave() is None
-    assert machine.join().member_id == ""
-    assert not machine.joined(JoinGroupResponse(error_code=errors.MemberIdRequiredError.code, member_id="m"))
-    assert machine.join().member_id == "m"
+    assert machine.build_leave_request() is None
+    assert machine.build_join_request().member_id == ""
+    assert not machine.on_join_response(JoinGroupResponse(error_code=errors.MemberIdRequiredError.code, member_id="m"))
+    assert machine.build_join_request().member_id == "m"
     answer = answered("m", "m", 1, {"m": Subscription(("t",))})
-    assert machine.joined(answer) and machine.topics_of(answer) == {"t"}
-    (own,) = machine.sync(answer, {"t": 2}).assignments
-    change = machine.synced(SyncGroupResponse(assignment=bytes(own.assignment)))
+    assert machine.on_join_response(answer) and machine.topics_to_assign(answer) == {"t"}
+    (own,) = machine.build_sync_request(answer, {"t": 2}).assignments
+    change = machine.on_sync_response(SyncGroupResponse(assignment=bytes(own.assignment)))
     assert (change.revoked, change.added, change.again) == ([], [T0, T1], False)
     # Another member joins: this one keeps reading, announces what it has, and gives up one partition afterwards.
-    assert machine.refused(errors.RebalanceInProgressError("")) == "rejoin" and machine.to_revoke() == []
-    joining = decode_subscription(bytes(machine.join().protocols[0].metadata))
+    assert (
+        machine.on_coordinator_error(errors.RebalanceInProgressError("")) == "rejoin"
+        and machine.partitions_to_revoke() == []
+    )
+    joining = decode_subscription(bytes(machine.build_join_request().protocols[0].metadata))
     assert joining.owned == (T0, T1)
     answer = answered("m", "m", 2, {"m": joining, "n": Subscription(("t",))})
-    machine.joined(answer)
+    machine.on_join_response(answer)
     shares = {
         assignment.member_id: decode_assignment(bytes(assignment.assignment))
-        for assignment in machine.sync(answer, {"t": 2}).assignments
+        for assignment in machine.build_sync_request(answer, {"t": 2}).assignments
     }
     assert len(shares["m"]) == 1 and shares["n"] == []
-    change = machine.synced(SyncGroupResponse(assignment=encode_assignment(shares["m"])))
+    change = machine.on_sync_response(SyncGroupResponse(assignment=encode_assignment(shares["m"])))
     assert len(change.revoked) == 1 and change.again
 
 
 def test_errors_of_the_group_mean_what_kafka_means_by_them() -> None:
     machine = ClassicMembership("g", ["t"], instance_id="i")
     machine.member_id, machine.generation, machine.owned = "m", 3, [T0]
-    assert machine.to_revoke() == [T0]
-    assert machine.refused(errors.NotCoordinatorError("")) == "elsewhere"
-    assert machine.refused(errors.FencedInstanceIdError("")) == "fatal"
-    assert machine.refused(errors.IllegalGenerationError("")) == "lost"
+    assert machine.partitions_to_revoke() == [T0]
+    assert machine.on_coordinator_error(errors.NotCoordinatorError("")) == "elsewhere"
+    assert machine.on_coordinator_error(errors.FencedInstanceIdError("")) == "fatal"
+    assert machine.on_coordinator_error(errors.IllegalGenerationError("")) == "lost"
     assert (machine.member_id, machine.generation, machine.owned) == ("m", -1, [])
-    assert machine.refused(errors.UnknownMemberIdError("")) == "lost" and machine.member_id == ""
-    assert machine.leave() is None
+    assert machine.on_coordinator_error(errors.UnknownMemberIdError("")) == "lost" and machine.member_id == ""
+    assert machine.build_leave_request() is None
     with pytest.raises(errors.ConfigError):
         ClassicMembership("g", ["t"], assignors=["best"])

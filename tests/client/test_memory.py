@@ -125,15 +125,15 @@ def test_a_record_that_comes_just_after_a_hand_over_does_not_wait_for_a_half_emp
     with logeion.connect(logeion_broker.bootstrap) as client, client.producer(buffer_memory=400_000) as producer:
         producer.send(topic, b"first").result(10)
         faults.delay("Produce", 3600)
-        give = producer._give
+        give = producer._move_staged_to_core
 
         def overtaken() -> object:
-            del producer._give
+            del producer._move_staged_to_core
             result = give()
             producer.send(topic, b"late")
             return result
 
-        producer._give = overtaken
+        producer._move_staged_to_core = overtaken
         producer.send(topic, bytes(200_000))
         try:
             until(lambda: producer._core.unacknowledged == 2, 10.0, "both records are in the buffer")

@@ -21,7 +21,7 @@ from logeion.client.positions import Position
 from logeion.errors import CorruptMessageError
 from logeion.wire.batch import HEADER_SIZE, ZSTD, pack_batch, read_header
 from logeion.wire.errors import OversizedError
-from logeion.wire.records import RAW, Record, batch_records, build_batch, read_records
+from logeion.wire.records import RAW, Record, build_batch, decode_batch_records, read_records
 from tests.client.fakes import FETCH, FakeCluster
 from tests.client.test_reading import A0, A1, NUMBERS, reader, run
 
@@ -130,9 +130,9 @@ def test_a_header_that_is_cut_short_is_not_handed_out():
 def test_the_limit_of_headers_holds_for_a_whole_large_batch():
     records = [Record(offset, 1, None, None, [("a", None)]) for offset in range(4001)]
     batch = memoryview(build_batch(records))
-    assert batch_records(batch, read_header(batch), max_bytes=0, max_headers=4001) == records
+    assert decode_batch_records(batch, read_header(batch), max_bytes=0, max_headers=4001) == records
     with pytest.raises(OversizedError):
-        batch_records(batch, read_header(batch), max_bytes=0, max_headers=4000)
+        decode_batch_records(batch, read_header(batch), max_bytes=0, max_headers=4000)
 
 
 @pytest.mark.parametrize(("count", "size", "most"), [(50, 1, 20), (40, 1, 80), (1, 2**19, 2)])
@@ -228,7 +228,7 @@ def test_an_interrupt_in_the_decoder_loses_no_record():
         async with reader(cluster) as records:
             assert (await anext(aiter(records))).offset == 0
             with (
-                mock.patch.object(answers, "next_records", side_effect=KeyboardInterrupt),
+                mock.patch.object(answers, "decode_next_records", side_effect=KeyboardInterrupt),
                 pytest.raises(KeyboardInterrupt),
             ):
                 records.ready_batch(500)

@@ -11,12 +11,12 @@ from typing import Any, cast
 
 import pytest
 
-from logeion.client.blocking.background import background
+from logeion.client.blocking.background import get_background_loop
 from logeion.client.blocking.producer import Producer as SyncProducer
 from logeion.client.errors import BufferFullError, ClientError, ClosedError, DeadlineError
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import Metadata
-from logeion.client.partitioner import Sticky, by_crc32
+from logeion.client.partitioner import Sticky, partition_by_crc32
 from logeion.client.producer import sender
 from logeion.client.producer.placement import Placement
 from logeion.client.producer.producer import Producer
@@ -46,7 +46,7 @@ class FakeBroker:
         self.metadata = Metadata()
         self.settings: dict[str, Any] = {}
         self.partitions = partitions
-        self.metadata.apply(heard(partitions), everything=True)
+        self.metadata.apply_response(heard(partitions), everything=True)
         self.batches: list[tuple[int, list[Any]]] = []  # partition, its records
         self.hold = False
         self.held: list[tuple[asyncio.Future[apis.ProduceResponse], apis.ProduceResponse]] = []
@@ -61,7 +61,7 @@ class FakeBroker:
 
     async def refresh(self, topics: Iterable[str] | None = None, *, auto_create: bool = False) -> None:
         self.refreshed += 1
-        self.metadata.apply(heard(self.partitions), everything=True)
+        self.metadata.apply_response(heard(self.partitions), everything=True)
 
     async def topic(self, name: str, *, auto_create: bool = False) -> object:
         return self.metadata.topic(name)
@@ -97,14 +97,14 @@ class FakeBroker:
             answer.set_result(response)
         return answer
 
-    def send_unanswered(self, api_key: int, body: apis.ProduceRequest) -> None:
+    def send_without_response(self, api_key: int, body: apis.ProduceRequest) -> None:
         self._taken(body)
         self.writable = not self.hold
 
-    def when_writable(self, tell: Callable[[], object]) -> None:
+    def call_when_writable(self, tell: Callable[[], object]) -> None:
         self.writers.add(tell)
 
-    async def drained(self) -> None:
+    async def wait_until_drained(self) -> None:
         while not self.writable:
             await asyncio.sleep(0.001)
 
@@ -118,7 +118,7 @@ class FakeBroker:
         return Producer(cast(Cluster, self), **settings)
 
     def synchronous(self, **settings: Any) -> SyncProducer:
-        return SyncProducer.of(cast(Cluster, self), background(), settings)
+        return SyncProducer.of(cast(Cluster, self), get_background_loop(), settings)
 
 
 def run(work: Work) -> None:
@@ -302,7 +302,7 @@ def test_a_flush_waits_for_what_was_sent_before_it_and_no_more() -> None:
 
 def test_a_flush_from_a_thread_ends_though_more_waits_for_room_by_then() -> None:
     broker = FakeBroker(2)
-    loop = background().loop
+    loop = get_background_loop().loop
     with broker.synchronous(buffer_memory=10_000, linger_ms=0, max_block_ms=50) as producer:
         producer.send("t", b"", partition=0).result(5)
         broker.hold = True
@@ -512,24 +512,24 @@ def test_producers_do_not_all_begin_at_the_same_partition() -> None:
     assert {Sticky().partition("t", 3) for _ in range(200)} == {0, 1, 2}
     sticky = Sticky(lambda count: count - 1)
     assert [sticky.partition("t", 3) for _ in range(3)] == [2, 2, 2]
-    sticky.batch_closed("t", 2, 3)
-    sticky.batch_closed("t", 2, 3)
+    sticky.on_batch_closed("t", 2, 3)
+    sticky.on_batch_closed("t", 2, 3)
     assert sticky.partition("t", 3) == 0
     assert sticky.partition("t", 1) == 0, "a topic made anew with fewer partitions"
-    sticky.batch_closed("t", 0, 1)
+    sticky.on_batch_closed("t", 0, 1)
     assert sticky.partition("t", 1) == 0
 
 
 def test_records_without_a_key_avoid_partitions_without_a_leader() -> None:
     metadata = Metadata()
-    metadata.apply(heard(4, leaderless=[1, 2]), everything=True)
+    metadata.apply_response(heard(4, leaderless=[1, 2]), everything=True)
     placement = Placement(metadata, "murmur2", Sticky(lambda _: 0))
-    count = placement.known("t")
+    count = placement.track_topic("t")
     assert placement.sticky.partition("t", count) == 0
-    placement.batch_closed(("t", 0))
+    placement.on_batch_closed(("t", 0))
     assert placement.sticky.partition("t", count) == 3
-    metadata.apply(heard(4, leaderless=range(4)), everything=True)
-    placement.batch_closed(("t", 3))
+    metadata.apply_response(heard(4, leaderless=range(4)), everything=True)
+    placement.on_batch_closed(("t", 3))
     assert placement.sticky.partition("t", count) == 0
 
 
@@ -546,4 +546,4 @@ CRC32 = {b"a": 3904355907, b"key": 2324736937, b"user-1234567890ab": 3598734075,
 @pytest.mark.parametrize("key", list(CRC32))
 @pytest.mark.parametrize("partitions", [1, 2, 12, 50])
 def test_crc32_places_keys_as_librdkafka_does(key: bytes, partitions: int) -> None:
-    assert by_crc32(key, partitions) == zlib.crc32(key) % partitions == CRC32[key] % partitions
+    assert partition_by_crc32(key, partitions) == zlib.crc32(key) % partitions == CRC32[key] % partitions

@@ -70,17 +70,17 @@ def test_a_commit_never_goes_back_or_passes_an_unfinished_record(steps):
         if step == "hand out":
             progress.handed = progress.gathered
         elif step == "finish":
-            progress.finish(progress.handed)
+            progress.mark_finished(progress.handed)
             unfinished = [offset for offset in unfinished if offset >= progress.handed]
         else:
             end += 1
-            progress.fetch(None if step == "marker" else end, end)
+            progress.on_batches_fetched(None if step == "marker" else end, end)
             if step == "good":
                 progress.gathered = end
                 unfinished.append(end - 1)
             elif step == "bad":
-                progress.skip(end - 1)
-        assert last <= (last := progress.committable)
+                progress.mark_skipped(end - 1)
+        assert last <= (last := progress.committable_offset)
         assert last <= unfinished[0] if unfinished else last == (end or -1)
 
 
@@ -195,12 +195,12 @@ async def test_waiting_commits_are_merged_and_have_a_deadline():
         await answers.wait()
 
     commits = Commits("g", send)
-    commits.add({A0: 1}, 3600, merge=True)
+    commits.queue_commit({A0: 1}, 3600, merge=True)
     await until(lambda: sent)
     with pytest.raises(DeadlineError, match="earlier one"):
-        await commits.add({A0: 99}, 0.01, merge=True)
+        await commits.queue_commit({A0: 99}, 0.01, merge=True)
     for offsets, merge in (({A0: 2, A1: 2}, True), ({A0: 3}, True), ({A0: 0}, False), ({A0: 4}, True)):
-        commits.add(offsets, 3600, merge=merge)
+        commits.queue_commit(offsets, 3600, merge=merge)
     answers.set()
     await commits.wait()
     assert sent == [{A0: 1}, {A0: 3, A1: 2}, {A0: 0}, {A0: 4}]

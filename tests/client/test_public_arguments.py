@@ -138,17 +138,17 @@ def test_every_setting_names_itself_and_no_flag_takes_false_for_true(kind):
     for name, hint in typing.get_type_hints(kind).items():
         dotted = name.replace("_", ".")
         with pytest.raises(ConfigError, match=name):
-            settings.checked(kind, {name: object()})
+            settings.validate_settings(kind, {name: object()})
         with pytest.raises(ConfigError, match=dotted):
-            settings.checked(kind, {}, {dotted: object()})
+            settings.validate_settings(kind, {}, {dotted: object()})
         if hint is bool:
-            assert settings.checked(kind, {name: "false"})[name] is False
+            assert settings.validate_settings(kind, {name: "false"})[name] is False
             with pytest.raises(TypeError, match=name):
-                settings.checked(kind, {name: "off"})
+                settings.validate_settings(kind, {name: "off"})
 
 
 def test_none_does_not_turn_off_the_check_of_certificates():
-    assert settings.checked(settings.ClientSettings, {"ssl_verify": None})["ssl_verify"] is not False
+    assert settings.validate_settings(settings.ClientSettings, {"ssl_verify": None})["ssl_verify"] is not False
 
 
 def test_the_fields_of_an_argument_are_checked_too(bootstrap):

@@ -19,11 +19,11 @@ from logeion.client.answers import Piece
 from logeion.client.errors import ConnectError, ConnectionLostError
 from logeion.client.net.addresses import Address, parse_bootstrap
 from logeion.client.net.metadata import Metadata
-from logeion.client.net.retries import advise, backoff_s
+from logeion.client.net.retries import backoff_s, retry_advice
 from logeion.client.partitioner import by_murmur2, murmur2
 from logeion.client.positions import Position, TopicPartition
-from logeion.client.producer.record_bytes import Encoded, checked_headers
-from logeion.client.settings import ProducerSettings, checked, cluster_settings
+from logeion.client.producer.record_bytes import Encoded, validate_headers
+from logeion.client.settings import ProducerSettings, cluster_settings, validate_settings
 from logeion.wire import apis
 from logeion.wire.batch import check_produced
 from logeion.wire.records import Record, build_batch, read_records
@@ -101,7 +101,7 @@ def test_bootstrap_servers_of_another_type_are_refused(given: Any) -> None:
 @pytest.mark.parametrize("value", ["5", None, float("nan"), True, [5]])
 def test_a_setting_that_is_no_number_is_refused_by_its_name(value: Any) -> None:
     with pytest.raises(errors.ConfigError, match=r"^linger_ms=.*: must be a number"):
-        checked(ProducerSettings, {"linger_ms": value})
+        validate_settings(ProducerSettings, {"linger_ms": value})
 
 
 @given(st.binary(max_size=40))
@@ -129,7 +129,7 @@ entries = st.tuples(
 def test_batches_hold_the_records_that_went_in(
     given_entries: list[tuple[int, bytes | None, bytes | None, list[tuple[str, bytes | None]]]], codec: int
 ) -> None:
-    assert all(checked_headers(entry[3]) == entry[3] for entry in given_entries)
+    assert all(validate_headers(entry[3]) == entry[3] for entry in given_entries)
     encoded = Encoded(given_entries, codec)
     first, data = encoded.batch(5, 0, 0), encoded.batch(5, 1, 9)
     assert encoded.batch(5, 0, 0) == first and encoded.size == len(data)
@@ -169,10 +169,10 @@ def test_an_older_leader_epoch_never_replaces_a_newer_one() -> None:
         )
 
     known = Metadata()
-    known.apply(heard(2, 5), everything=True)
-    known.apply(heard(1, 4), everything=True)
+    known.apply_response(heard(2, 5), everything=True)
+    known.apply_response(heard(1, 4), everything=True)
     assert known.leader("t", 0) == 2
-    known.apply(heard(-1, 6), everything=True)
+    known.apply_response(heard(-1, 6), everything=True)
     with pytest.raises(errors.LeaderNotAvailableError):
         known.leader("t", 0)
     with pytest.raises(errors.UnknownTopicOrPartitionError, match="partitions 0 to 0, but no partition 7"):
@@ -180,10 +180,10 @@ def test_an_older_leader_epoch_never_replaces_a_newer_one() -> None:
 
 
 def test_the_retry_rule_tells_temporary_from_final_and_done_from_unknown() -> None:
-    assert advise(errors.NotLeaderOrFollowerError("x"))[:3] == (True, True, False)
-    assert advise(errors.MessageTooLargeError("x"))[:3] == (False, False, False)
-    assert advise(ConnectionLostError("x"))[:3] == (True, True, True)
-    assert advise(ConnectError("a", "bootstrap", "b", "c")).maybe_done is False
+    assert retry_advice(errors.NotLeaderOrFollowerError("x"))[:3] == (True, True, False)
+    assert retry_advice(errors.MessageTooLargeError("x"))[:3] == (False, False, False)
+    assert retry_advice(ConnectionLostError("x"))[:3] == (True, True, True)
+    assert retry_advice(ConnectError("a", "bootstrap", "b", "c")).maybe_done is False
     assert [backoff_s(attempt) for attempt in (1, 2, 100)] == [0.02, 0.04, 1.0]
 
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from logeion.client.admin.redrive import job_of, letter_of
+from logeion.client.admin.redrive import parse_dead_letter, record_to_resend
 from logeion.client.errors import ConnectionLostError
 from logeion.client.queues.locks import Lock, LockReader, QueuePartition
 from logeion.client.queues.machine import BURST_S, LEFT_S, OVERDUE_S, WorkerMachine
@@ -30,7 +30,7 @@ def batch(offsets: Sequence[int]) -> bytes:
 def worker(max_jobs: int, *sources: QueuePartition) -> WorkerMachine:
     """A worker whose program asks for a job. Node 0 leads A, and node 1 leads B."""
     machine = WorkerMachine("group", "member", max_jobs=max_jobs, max_bytes=2**20, job_timeout_s=3600.0)
-    machine.lead({source: source.partition for source in sources})
+    machine.set_partition_leaders({source: source.partition for source in sources})
     machine.askers = 1
     return machine
 
@@ -39,17 +39,17 @@ def answer(machine: WorkerMachine, flight: Flight, now: float, offsets: Sequence
     """Answers with these jobs, and with the code ``refused`` for the acknowledgements."""
     if isinstance(flight.request, apis.ShareAcknowledgeRequest):
         done = apis.ShareAcknowledgeTopicResponse("id", [apis.ShareAcknowledgePartitionData(flight.node, refused)])
-        machine.answered(flight, apis.ShareAcknowledgeResponse(responses=[done]), now)
+        machine.on_response(flight, apis.ShareAcknowledgeResponse(responses=[done]), now)
         return
     data = apis.ShareFetchPartitionData(flight.node, acknowledge_error_code=refused)
     if offsets:
         data.records, data.acquired_records = batch(offsets), [apis.AcquiredRecords(offsets[0], offsets[-1], 1)]
     topics = [apis.ShareFetchTopicResponse("id", [data])]
-    machine.answered(flight, apis.ShareFetchResponse(0, 0, None, int(LOCK_S * 1000), topics), now)
+    machine.on_response(flight, apis.ShareFetchResponse(0, 0, None, int(LOCK_S * 1000), topics), now)
 
 
 def only(machine: WorkerMachine, now: float) -> Flight:
-    (flight,) = machine.requests(now)
+    (flight,) = machine.build_due_requests(now)
     return flight
 
 
@@ -68,56 +68,56 @@ def running(count: int, fetched: int = 0) -> tuple[WorkerMachine, list[Lock]]:
     machine = worker(fetched or count, A)
     answer(machine, only(machine, 0), 0, range(fetched or count))
     machine.askers = 0
-    return machine, [lock for _ in range(count) if (lock := machine.take(0))]
+    return machine, [lock for _ in range(count) if (lock := machine.take_job(0))]
 
 
 def test_a_worker_asks_one_broker_at_a_time_and_only_for_what_it_may_hold() -> None:
     machine, asked = worker(3, A, B), []
     for offsets in ((), (), (), (7, 8)):
         flight = only(machine, 0)
-        assert machine.requests(0) == []
+        assert machine.build_due_requests(0) == []
         asked.append((flight.node, flight.request.max_wait_ms, flight.request.max_records))
         answer(machine, flight, 0, offsets)
     assert asked == [(0, 0, 3), (1, 0, 3), (0, 250, 3), (1, 250, 3)]
-    assert machine.take(0) and machine.requests(0) == [] and machine.take(0)
+    assert machine.take_job(0) and machine.build_due_requests(0) == [] and machine.take_job(0)
     flight = only(machine, 0)
     assert (flight.node, flight.request.max_records) == (0, 1)
     answer(machine, flight, 0, [0])
-    assert machine.take(0) and machine.requests(0) == []
+    assert machine.take_job(0) and machine.build_due_requests(0) == []
 
 
 def test_a_silent_broker_does_not_stop_the_others_and_its_late_job_waits() -> None:
     machine = worker(1, A, B)
     silent = only(machine, 0)
-    assert machine.wake_at(0) == OVERDUE_S
+    assert machine.next_wakeup_time(0) == OVERDUE_S
     answer(machine, only(machine, OVERDUE_S), OVERDUE_S, [5])
-    first = machine.take(2)
+    first = machine.take_job(2)
     answer(machine, silent, 2, [9])
-    assert first is not None and machine.take(2) is None
-    machine.end(first, ACK_ACCEPT, 2)
-    assert machine.take(2).first == 9
+    assert first is not None and machine.take_job(2) is None
+    machine.end_job(first, ACK_ACCEPT, 2)
+    assert machine.take_job(2).first == 9
 
 
 def test_outcomes_travel_with_the_next_fetch_in_ascending_ranges() -> None:
     machine, locks = running(4)
     for index, outcome in ((3, ACK_REJECT), (1, ACK_ACCEPT), (0, ACK_ACCEPT), (2, ACK_RELEASE)):
-        machine.end(locks[index], outcome, 1)
+        machine.end_job(locks[index], outcome, 1)
     machine.askers = 1
     flight = only(machine, 1)
     assert isinstance(flight.request, apis.ShareFetchRequest) and flight.request.share_session_epoch == 1
     assert acks(flight) == [(0, 1, ACK_ACCEPT), (2, 2, ACK_RELEASE), (3, 3, ACK_REJECT)]
     answer(machine, flight, 1, [2])
-    assert all(lock.settled and lock.error is None for lock in locks) and machine.take(1).first == 2
+    assert all(lock.settled and lock.error is None for lock in locks) and machine.take_job(1).first == 2
 
 
 def test_the_outcomes_of_a_burst_leave_in_one_request_at_its_end() -> None:
     machine, _ = running(0, fetched=4)
-    assert machine.take_in_burst(1) is None
+    assert machine.take_job_in_burst(1) is None
     machine.begin_burst(1)
     for _ in range(3):
-        machine.end(machine.take_in_burst(1), ACK_ACCEPT, 1)
-        assert machine.requests(1) == []
-    assert machine.wake_at(1) == 1 + BURST_S and machine.take_in_burst(1 + BURST_S) is None
+        machine.end_job(machine.take_job_in_burst(1), ACK_ACCEPT, 1)
+        assert machine.build_due_requests(1) == []
+    assert machine.next_wakeup_time(1) == 1 + BURST_S and machine.take_job_in_burst(1 + BURST_S) is None
     assert acks(only(machine, 1 + BURST_S)) == [(0, 2, ACK_ACCEPT)]
 
 
@@ -126,12 +126,12 @@ def test_a_burst_ends_early(cause: str) -> None:
     machine, (lock,) = running(1, fetched=3)
     now = LOCK_S / 3 if cause == "renewal" else 1
     machine.begin_burst(now - BURST_S / 2)
-    machine.end(lock, ACK_ACCEPT, now)
+    machine.end_job(lock, ACK_ACCEPT, now)
     if cause == "ask":
-        machine.ask(60)
+        machine.add_job_waiter(60)
     elif cause == "stop":
         machine.stop()
-    assert machine.take_in_burst(now) is None and acks(only(machine, now))[0] == (0, 0, ACK_ACCEPT)
+    assert machine.take_job_in_burst(now) is None and acks(only(machine, now))[0] == (0, 0, ACK_ACCEPT)
 
 
 @pytest.mark.parametrize("cause", ["retry", "error", "lost lock"])
@@ -139,45 +139,45 @@ def test_a_burst_leaves_unusual_jobs_to_the_loop(cause: str) -> None:
     machine, _ = running(0, fetched=2)
     renewal = only(machine, 10)
     machine.begin_burst(10)
-    assert machine.take_in_burst(10).first == 0
+    assert machine.take_job_in_burst(10).first == 0
     if cause == "retry":
         list(renewal.acknowledged[A])[1].delivery_count = 2
     elif cause == "error":
         machine.error = errors.ConfigError("for the program")
     else:
-        machine.failed(renewal, ConnectionLostError("reset"), 10)
-    assert machine.take_in_burst(10) is None and machine.running == 1
+        machine.on_request_failed(renewal, ConnectionLostError("reset"), 10)
+    assert machine.take_job_in_burst(10) is None and machine.running_count == 1
 
 
 def test_a_job_is_either_taken_or_withdrawn_and_a_surplus_job_waits_for_room() -> None:
     waiting, locks = WaitingJobs(2), [Lock(0, A, offset, offset) for offset in range(6)]
     for lock in locks:
         waiting.add(lock)
-    assert waiting.take() is locks[0]
-    assert [waiting.withdraw(locks[offset]) for offset in (0, 2, 1)] == [False, True, True]
-    assert (waiting.take(), waiting.take(), waiting.running) == (locks[3], None, 2)
-    waiting.ended()
-    assert (waiting.withdraw_all(), waiting.running, waiting.room) == (locks[4:], 1, 1)
+    assert waiting.take_job() is locks[0]
+    assert [waiting.remove(locks[offset]) for offset in (0, 2, 1)] == [False, True, True]
+    assert (waiting.take_job(), waiting.take_job(), waiting.running_count) == (locks[3], None, 2)
+    waiting.on_job_ended()
+    assert (waiting.remove_all(), waiting.running_count, waiting.room) == (locks[4:], 1, 1)
 
 
 def test_running_and_waiting_jobs_are_renewed_until_the_program_has_left() -> None:
     machine, (lock,) = running(1, fetched=2)
-    assert machine.wake_at(0) == LOCK_S / 3
+    assert machine.next_wakeup_time(0) == LOCK_S / 3
     for now in (10, 20, 30, 40):
         flight = only(machine, now)
         assert flight.request.is_renew_ack and acks(flight) == [(0, 1, ACK_RENEW)]
         answer(machine, flight, now)
-    machine.end(lock, ACK_ACCEPT, 40)
+    machine.end_job(lock, ACK_ACCEPT, 40)
     answer(machine, only(machine, 40), 40)
     for now in range(50, 200 + int(LEFT_S), 10):
         if now == 200:
-            machine.ask(now)
-            machine.stop_asking(now)
+            machine.add_job_waiter(now)
+            machine.remove_job_waiter(now)
         flight = only(machine, now)
         assert acks(flight) == [(1, 1, ACK_RENEW)]
         answer(machine, flight, now)
-    assert acks(only(machine, 210 + LEFT_S)) == [(1, 1, ACK_RELEASE)] and machine.take(600) is None
-    assert "released" in machine.news().warnings[0]
+    assert acks(only(machine, 210 + LEFT_S)) == [(1, 1, ACK_RELEASE)] and machine.take_job(600) is None
+    assert "released" in machine.drain_events().warnings[0]
 
 
 def unstarted(flight: Flight) -> list[bool]:
@@ -186,12 +186,12 @@ def unstarted(flight: Flight) -> list[bool]:
 
 def test_a_stop_releases_only_the_jobs_that_the_program_never_got_as_unstarted() -> None:
     machine, (failed, _, unread) = running(3, fetched=5)
-    machine.end(failed, ACK_RELEASE, 1)
-    machine.give_back(unread)
+    machine.end_job(failed, ACK_RELEASE, 1)
+    machine.release_undelivered_job(unread)
     machine.stop()
     flight = only(machine, 1)
     assert acks(flight) == [(0, 0, ACK_RELEASE), (2, 4, ACK_RELEASE)] and unstarted(flight) == [False, True]
-    assert machine.running == 1
+    assert machine.running_count == 1
 
 
 def test_the_jobs_of_a_fetch_that_ends_after_the_close_are_released_before_the_session() -> None:
@@ -201,54 +201,54 @@ def test_the_jobs_of_a_fetch_that_ends_after_the_close_are_released_before_the_s
     answer(machine, fetch, 1, [0, 1])
     flight = only(machine, 1)
     assert acks(flight) == [(0, 1, ACK_RELEASE)] and unstarted(flight) == [True]
-    machine.failed(flight, ConnectionLostError("gone"), 2)
-    assert machine.closed and not machine.news().warnings
+    machine.on_request_failed(flight, ConnectionLostError("gone"), 2)
+    assert machine.closed and not machine.drain_events().warnings
 
 
 def test_a_fetch_waits_no_longer_than_the_program() -> None:
     machine = worker(1, A)
-    machine.stop_asking(0)
-    machine.ask(0.125)
+    machine.remove_job_waiter(0)
+    machine.add_job_waiter(0.125)
     assert only(machine, 0).request.max_wait_ms == 125
 
 
 def test_one_lost_lock_does_not_take_its_neighbours_along() -> None:
     machine, locks = running(3)
     for lock in locks:
-        machine.end(lock, ACK_ACCEPT, 1)
-    while flights := machine.requests(1):
+        machine.end_job(lock, ACK_ACCEPT, 1)
+    while flights := machine.build_due_requests(1):
         wrong = any(first <= 1 <= last for first, last, _ in acks(flights[0]))
         answer(machine, flights[0], 1, refused=errors.InvalidRecordStateError.code * wrong)
     assert [(lock.settled, lock.error is not None) for lock in locks] == [(True, False), (True, True), (True, False)]
-    (warning,) = machine.news().warnings
+    (warning,) = machine.drain_events().warnings
     assert "may not be accepted" in warning and "jobs[0] offset 1" in warning
 
 
 def test_a_job_whose_renewal_is_refused_can_still_be_accepted() -> None:
     machine, (lock,) = running(1)
     answer(machine, only(machine, 10), 10, refused=errors.InvalidRecordStateError.code)
-    assert "cannot be renewed" in machine.news().warnings[0] and machine.requests(20) == []
-    machine.end(lock, ACK_ACCEPT, 21)
+    assert "cannot be renewed" in machine.drain_events().warnings[0] and machine.build_due_requests(20) == []
+    machine.end_job(lock, ACK_ACCEPT, 21)
     answer(machine, only(machine, 21), 21)
     assert lock.settled and lock.error is None
 
 
 def test_an_acknowledgement_is_repeated_after_a_passing_error() -> None:
     machine, (lock,) = running(1)
-    machine.end(lock, ACK_ACCEPT, 1)
+    machine.end_job(lock, ACK_ACCEPT, 1)
     answer(machine, only(machine, 1), 1, refused=errors.RequestTimedOutError.code)
-    assert machine.requests(1) == [] and not lock.settled
-    answer(machine, only(machine, machine.wake_at(1)), 2)
+    assert machine.build_due_requests(1) == [] and not lock.settled
+    answer(machine, only(machine, machine.next_wakeup_time(1)), 2)
     assert lock.settled and lock.error is None
 
 
 def test_a_moved_leader_loses_the_lock_and_its_partition_is_forgotten() -> None:
     machine, (lock,) = running(1)
     answer(machine, only(machine, 10), 10, refused=errors.NotLeaderOrFollowerError.code)
-    assert lock.error is not None and machine.news().refresh
-    machine.end(lock, ACK_ACCEPT, 11)
-    assert lock.settled and len(machine.news().warnings) == 1
-    machine.lead({B: 0})
+    assert lock.error is not None and machine.drain_events().refresh
+    machine.end_job(lock, ACK_ACCEPT, 11)
+    assert lock.settled and len(machine.drain_events().warnings) == 1
+    machine.set_partition_leaders({B: 0})
     machine.askers = 1
     assert only(machine, 11).request.forgotten_topics_data == [apis.ShareForgottenTopic("id", [0])]
 
@@ -256,36 +256,36 @@ def test_a_moved_leader_loses_the_lock_and_its_partition_is_forgotten() -> None:
 @pytest.mark.parametrize("error", [ConnectionLostError("gone"), errors.ShareSessionNotFoundError()])
 def test_a_lost_session_takes_its_locks_along_and_begins_again(error: errors.LogeionError) -> None:
     machine, (ended, runs) = running(2, fetched=3)
-    machine.end(ended, ACK_ACCEPT, 1)
-    machine.failed(only(machine, 1), error, 1)
-    news = machine.news()
-    assert ended.settled and ended.error and runs.error and machine.take(1) is None and machine.error is None
+    machine.end_job(ended, ACK_ACCEPT, 1)
+    machine.on_request_failed(only(machine, 1), error, 1)
+    news = machine.drain_events()
+    assert ended.settled and ended.error and runs.error and machine.take_job(1) is None and machine.error is None
     assert news.disconnect == [0] and len(news.warnings) == 1
     machine.askers = 1
-    flight = only(machine, machine.wake_at(1))
+    flight = only(machine, machine.next_wakeup_time(1))
     assert (flight.request.share_session_epoch, flight.request.max_records, acks(flight)) == (0, 2, [])
 
 
 def test_an_old_delivery_cannot_end_the_new_delivery_of_its_record() -> None:
     machine = worker(2, A)
     answer(machine, only(machine, 0), 0, [0])
-    old = machine.take(0)
+    old = machine.take_job(0)
     answer(machine, only(machine, 1), 1, [0])
-    new = machine.take(1)
+    new = machine.take_job(1)
     machine.askers = 0
-    machine.end(old, ACK_REJECT, 1)
-    assert old.error is not None and new.error is None and machine.requests(1) == []
+    machine.end_job(old, ACK_REJECT, 1)
+    assert old.error is not None and new.error is None and machine.build_due_requests(1) == []
 
 
 def test_closing_waits_for_the_outcomes_and_reports_those_that_stay_unanswered() -> None:
     machine, (first, second) = running(2)
-    machine.end(first, ACK_ACCEPT, 1)
+    machine.end_job(first, ACK_ACCEPT, 1)
     machine.close()
     answer(machine, only(machine, 1), 1)
     assert only(machine, 1).request.share_session_epoch == apis.CLOSE_SHARE_SESSION and not machine.closed
-    machine.end(second, ACK_ACCEPT, 1)
-    machine.abandon()
-    assert machine.closed and first.error is None and second.settled and len(machine.news().warnings) == 1
+    machine.end_job(second, ACK_ACCEPT, 1)
+    machine.abandon_sessions()
+    assert machine.closed and first.error is None and second.settled and len(machine.drain_events().warnings) == 1
 
 
 @settings(max_examples=60)
@@ -312,12 +312,14 @@ def test_each_acquired_offset_gets_one_lock(stored: set[int], acquired: set[int]
 def test_a_dead_letter_is_completed_only_by_its_own_original() -> None:
     notes = {"group": b"mail", "topic": b"jobs", "partition": b"2", "offset": b"7"}
     headers: list[tuple[str, bytes | None]] = [(f"__dlq.errors.{name}", value) for name, value in notes.items()]
-    letter = letter_of(Record(value=b"job", headers=headers), "mail")
+    letter = parse_dead_letter(Record(value=b"job", headers=headers), "mail")
     assert letter is not None and (letter.place, letter.offset) == (("jobs", 2), 7)
     original = Record(7, value=b"job", headers=[("own", b"1")])
-    assert job_of(letter, original) is original and job_of(letter, Record(7, value=b"other")) == Record(value=b"job")
-    assert letter_of(Record(headers=headers), "other") is None
-    assert letter_of(Record(headers=[*headers, ("__dlq.errors.offset", b"x")]), "mail") is None
+    assert record_to_resend(letter, original) is original and record_to_resend(
+        letter, Record(7, value=b"other")
+    ) == Record(value=b"job")
+    assert parse_dead_letter(Record(headers=headers), "other") is None
+    assert parse_dead_letter(Record(headers=[*headers, ("__dlq.errors.offset", b"x")]), "mail") is None
 
 
 @pytest.mark.parametrize("attempt", [1, 2])
@@ -326,19 +328,21 @@ def test_a_loop_that_stood_still_beyond_the_lock_names_the_setting(first: str, a
     machine, (lock,) = running(1, fetched=2)
     lock.delivery_count, renewal = attempt, only(machine, 10)
     if first == "timeout":
-        machine.failed(renewal, ConnectionLostError("no answer"), 45)
+        machine.on_request_failed(renewal, ConnectionLostError("no answer"), 45)
     else:
         answer(machine, renewal, 10)
     if first == "outcome":
-        machine.end(lock, ACK_ACCEPT, 45)
-    assert machine.requests(45) == [] and machine.take(45) is None, "the job that was fetched ahead is lost too"
-    assert machine.news().errors == [lock.error] and "share.record.lock.duration.ms=70000" in str(lock.error)
+        machine.end_job(lock, ACK_ACCEPT, 45)
+    assert machine.build_due_requests(45) == [] and machine.take_job(45) is None, (
+        "the job that was fetched ahead is lost too"
+    )
+    assert machine.drain_events().errors == [lock.error] and "share.record.lock.duration.ms=70000" in str(lock.error)
     assert machine.error is None, "one pause of the process does not end its loop"
     machine.askers = 1
     answer(machine, only(machine, 50), 50, [0])
-    again = machine.take(50)
+    again = machine.take_job(50)
     again.delivery_count = attempt
-    machine.requests(95)
+    machine.build_due_requests(95)
     assert again.error is not None and machine.error is (again.error if attempt > 1 else None)
 
 
@@ -353,7 +357,7 @@ def test_each_reason_has_its_range_and_those_beyond_a_requests_limit_go_with_the
     most = REQUEST_REASONS_MAX
     machine, locks = running(most + 1)
     for lock in locks:
-        machine.end(lock, ACK_REJECT, 0, Reason(text="later" if lock.first else "first"))
+        machine.end_job(lock, ACK_REJECT, 0, Reason(text="later" if lock.first else "first"))
     flight = only(machine, 0)
     assert acks(flight) == [(0, 0, ACK_REJECT), (1, most - 1, ACK_REJECT)]
     answer(machine, flight, 0)
@@ -373,7 +377,7 @@ def pass_time(machine: WorkerMachine, start: int, end: int) -> None:
     """Confirms the renewals and releases until ``end``. Then the program asks for a job."""
     machine.askers = 0
     for now in range(start, end + 1, 10):
-        for flight in machine.requests(now):
+        for flight in machine.build_due_requests(now):
             answer(machine, flight, now)
     machine.askers = 1
 
@@ -383,28 +387,34 @@ def test_a_limited_number_of_overdue_jobs_give_up_their_places(monkeypatch: pyte
     machine, locks = worker(1, A), []
     for offset, now in enumerate((0, 3600, 7200)):
         answer(machine, only(machine, now), now, [offset])
-        lock = machine.take(now)
+        lock = machine.take_job(now)
         assert lock is not None
         locks.append(lock)
         pass_time(machine, now, now + 3600)
-        assert machine.find_hang(now + 3600) == (locks[0], offset == 2)
-    assert machine.requests(10_800) == [] and any("2 jobs still run" in text for text in machine.news().warnings)
-    machine.end(locks[0], ACK_ACCEPT, 10_800)
+        assert machine.find_hanging_job(now + 3600) == (locks[0], offset == 2)
+    assert machine.build_due_requests(10_800) == [] and any(
+        "2 jobs still run" in text for text in machine.drain_events().warnings
+    )
+    machine.end_job(locks[0], ACK_ACCEPT, 10_800)
     assert only(machine, 10_800).request.max_records == 1
     for lock in locks[1:]:
-        machine.end(lock, ACK_ACCEPT, 10_800)
-    assert machine.running == 0 and machine.find_hang(10_800) == (None, False)
+        machine.end_job(lock, ACK_ACCEPT, 10_800)
+    assert machine.running_count == 0 and machine.find_hanging_job(10_800) == (None, False)
 
 
 def test_a_job_that_has_lost_its_lock_keeps_its_place_until_its_timeout() -> None:
     machine, [lock] = running(1)
-    machine.failed(only(machine, 10), ConnectionLostError("cut"), 10)
-    machine.requests(100)
-    assert (machine.running, machine.wake_at(100), machine.find_hang(100)) == (1, 3600, (None, False))
-    machine.requests(3600)
-    assert (machine.running, machine.find_hang(3600)) == (0, (lock, True))
+    machine.on_request_failed(only(machine, 10), ConnectionLostError("cut"), 10)
+    machine.build_due_requests(100)
+    assert (machine.running_count, machine.next_wakeup_time(100), machine.find_hanging_job(100)) == (
+        1,
+        3600,
+        (None, False),
+    )
+    machine.build_due_requests(3600)
+    assert (machine.running_count, machine.find_hanging_job(3600)) == (0, (lock, True))
 
 
 def test_a_job_that_blocks_the_loop_hangs_only_after_its_timeout() -> None:
     machine, [lock] = running(1)
-    assert (machine.find_hang(3599), machine.find_hang(3600)) == ((None, False), (lock, True))
+    assert (machine.find_hanging_job(3599), machine.find_hanging_job(3600)) == ((None, False), (lock, True))

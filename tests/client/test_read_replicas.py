@@ -47,8 +47,8 @@ def test_after_a_followers_failure_the_leader_is_asked_without_a_reset(silent: b
 
 def test_a_choice_ends_with_its_lease_and_with_its_leader_epoch() -> None:
     replicas, position = ReadReplicas(), Position(A0, 0, None)
-    replicas.name(position, 2, 0.0)
-    assert [replicas.choose(position, 1, now) for now in (LEASE_S - 1, LEASE_S)] == [2, 1]
-    replicas.name(position, 2, 0.0)
-    position.led("id", 7)
-    assert replicas.choose(position, 1, 0.0) == 1
+    replicas.set_preferred_replica(position, 2, 0.0)
+    assert [replicas.choose_fetch_node(position, 1, now) for now in (LEASE_S - 1, LEASE_S)] == [2, 1]
+    replicas.set_preferred_replica(position, 2, 0.0)
+    position.update_leader_epoch("id", 7)
+    assert replicas.choose_fetch_node(position, 1, 0.0) == 1

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from logeion.client.aio.subscriber import Subscriber, typed
+from logeion.client.aio.subscriber import Subscriber, to_topic_objects
 from logeion.client.consumer import starts
 from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic
@@ -27,7 +27,7 @@ def run(work: Coroutine[Any, Any, None]) -> None:
 
 
 def reader(cluster: FakeCluster, topic: Any = "a", **settings: Any) -> Subscriber[Any, Any]:
-    return Subscriber(cluster, typed([topic]), **{"auto_offset_reset": "earliest", **settings})
+    return Subscriber(cluster, to_topic_objects([topic]), **{"auto_offset_reset": "earliest", **settings})
 
 
 NUMBERS = Topic("a", value=int)

@@ -22,7 +22,7 @@ import logeion
 from logeion import Topic
 from logeion.certificates import Authority
 from logeion.client.registry import errands
-from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, prefix
+from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, encode_schema_prefix
 from logeion.testing.running import Registry, Running
 from logeion.testing.secured import secured_broker
 from tests.client.fronts import HANG_UP, SILENT, Front, front_of
@@ -94,7 +94,11 @@ def test_two_versions_of_a_class_read_each_other(client: logeion.Client, logeion
     (raw,) = read(client, name, 1)
     assert (raw.key, raw.value) == (b"\0" + key["id"].to_bytes(4) + b"\x0e", b"\0" + value["id"].to_bytes(4) + b"\2")
 
-    headers = [(KEY_HEADER, prefix(key["guid"])), (VALUE_HEADER, b"stale"), (VALUE_HEADER, prefix(value["guid"]))]
+    headers = [
+        (KEY_HEADER, encode_schema_prefix(key["guid"])),
+        (VALUE_HEADER, b"stale"),
+        (VALUE_HEADER, encode_schema_prefix(value["guid"])),
+    ]
     publish(client, name, b"\6", key=b"\2", headers=headers)
     last = read(client, new, 3)[2]
     assert (last.key, last.value) == (1, Later(3))
@@ -172,7 +176,7 @@ def test_a_writers_schema_may_refer_to_others(client: logeion.Client, logeion_re
     rest.register(f"{name}%2Fpart", '{"type":"record","name":"Order","fields":[{"name":"id","type":"int"}]}')
     references = [{"name": "Order", "subject": f"{name}/part", "version": 1}]
     found = rest.register(f"{name}-value", '["string","Order"]', references=references)
-    publish(client, name, prefix(found["id"]) + b"\2\6")
+    publish(client, name, encode_schema_prefix(found["id"]) + b"\2\6")
     assert values(client, Topic(name, value=Order, codec="avro"), 1) == [Order(3)]
 
 
@@ -197,7 +201,14 @@ def test_a_schema_that_is_refused_sends_nothing(client: logeion.Client, logeion_
 def test_bad_records_follow_the_topics_policy(client: logeion.Client, logeion_registry: Registry, name: str) -> None:
     topic = Topic(name, value=Order | None, codec="avro", on_decode_error=f"dead-letter:{name}-dead")
     other = Rest(logeion_registry.url).register(f"{name}-other", '{"type":"object"}', schemaType="JSON")
-    publish(client, name, b"text", prefix(2**31 - 1) + b"\2", b"\0\xff\xff\xff\xff", prefix(other["id"]) + b"{}")
+    publish(
+        client,
+        name,
+        b"text",
+        encode_schema_prefix(2**31 - 1) + b"\2",
+        b"\0\xff\xff\xff\xff",
+        encode_schema_prefix(other["id"]) + b"{}",
+    )
     publish(client, topic, None, Order(1))
     assert values(client, topic, 2) == [None, Order(1)]
     reasons = [dict(record.headers)["logeion.dead-letter.error"] for record in read(client, f"{name}-dead", 4)]
@@ -286,7 +297,7 @@ def test_a_queue_keeps_its_job_while_the_registry_fails(logeion_registry: Regist
     topic = Topic(name, value=Later, codec="avro", on_decode_error="skip")
     with logeion.connect(logeion_registry.bootstrap, schema_registry_url=front.url) as client:
         publish(client, Topic(name, value=Order, codec="avro"), Order(1))
-        publish(client, name, prefix(2**31 - 1))
+        publish(client, name, encode_schema_prefix(2**31 - 1))
         publish(client, topic, Later(2, "gift"), Later(3))
         front.answer = (401, b"no")
         with client.queue(topic, group=name) as queue:

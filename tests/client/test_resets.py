@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from logeion.client.aio.subscriber import Subscriber, typed
+from logeion.client.aio.subscriber import Subscriber, to_topic_objects
 from logeion.client.consumer import starts
 from logeion.client.consumer.consumer import Consumer
 from logeion.client.positions import Position, Start, TopicPartition
@@ -163,7 +163,7 @@ def test_a_topic_that_is_made_again_is_read_from_its_start(reset: str) -> None:
     async def work() -> None:
         cluster = cluster_of([b"old 0", b"old 1"])
         async with Subscriber(cluster, [], auto_offset_reset=reset) as records:
-            records.handout.add_topics(typed(["a"]))
+            records.handout.add_topics(to_topic_objects(["a"]))
             records.assign({A0: 0}, {})
             assert await take(records, 2) == [b"old 0", b"old 1"]
             cluster.make_again("a", 1)
@@ -242,11 +242,11 @@ def test_a_position_knows_who_wrote_the_record_before_it() -> None:
     position.epochs += [(12, 5), (20, 6)]
     assert [position.epoch_before(at) for at in (12, 13, 20, 21)] == [3, 5, 5, 6]
     position.next_record, position.next_fetch = 13, 25
-    position.led("id", 7)
+    position.update_leader_epoch("id", 7)
     assert position.doubtful
-    assert position.compared(25) and position.next_fetch == 25
-    assert position.compared(14) and position.next_fetch == 13 and position.epoch_before(99) == 5
-    assert not position.compared(11) and position.doubtful
+    assert position.validate_against_leader(25) and position.next_fetch == 25
+    assert position.validate_against_leader(14) and position.next_fetch == 13 and position.epoch_before(99) == 5
+    assert not position.validate_against_leader(11) and position.doubtful
 
 
 def test_what_was_finished_of_a_deleted_topic_is_not_committed_for_the_next_one_of_that_name() -> None:
@@ -363,7 +363,7 @@ def test_a_group_that_retention_has_overtaken_goes_on_at_the_oldest_record_unles
         cluster = cluster_of([b"0", b"1", b"2"], [b"3", b"4"])
         cluster.committed, cluster.starts = {A0: 1}, {A0: 3}
         cluster.committed_epochs = {A0: cluster.epoch if knows_epoch else cluster.epoch - 1}
-        async with Subscriber(cluster, typed(["a"]), group_id="g", **settings) as records:
+        async with Subscriber(cluster, to_topic_objects(["a"]), group_id="g", **settings) as records:
             taking = asyncio.create_task(take(records, 1))
             await until(lambda: f"misses {goes_on_at - 1} offsets from 1 on" in caplog.text)
             cluster.write("a", 0, [b"5"])
@@ -377,7 +377,7 @@ def test_a_new_group_and_one_beyond_the_end_go_to_the_end_by_default(committed: 
     async def work() -> None:
         cluster = cluster_of([b"0"], [b"1"])
         cluster.committed, cluster.starts = dict(committed), {A0: 1}
-        async with Subscriber(cluster, typed(["a"]), group_id="g") as records:
+        async with Subscriber(cluster, to_topic_objects(["a"]), group_id="g") as records:
             taking = asyncio.create_task(take(records, 1))
             await until(lambda: [position.next_record for position in records.reader.positions] == [2])
             cluster.write("a", 0, [b"2"])

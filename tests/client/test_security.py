@@ -14,8 +14,8 @@ import logeion
 from logeion import aio, errors
 from logeion.certificates import Authority
 from logeion.client.net import connection
-from logeion.client.security import security_of
-from logeion.client.settings import ClientSettings, checked
+from logeion.client.security import security_from_settings
+from logeion.client.settings import ClientSettings, validate_settings
 from logeion.compat import kafka
 from logeion.testing import secured_broker
 from logeion.wire.apis import MetadataRequest
@@ -104,8 +104,8 @@ def test_librdkafkas_ways_to_trust_a_broker_are_obeyed(broker, tmp_path, monkeyp
 
 def test_the_enabled_protocols_set_the_oldest_version():
     for versions, oldest in (("TLSv1.3", ssl.TLSVersion.TLSv1_3), ("TLSv1.2,TLSv1.3", ssl.TLSVersion.TLSv1_2)):
-        settings = checked(ClientSettings, {"security_protocol": "SSL"}, {"ssl.enabled.protocols": versions})
-        assert security_of(settings).tls.minimum_version == oldest
+        settings = validate_settings(ClientSettings, {"security_protocol": "SSL"}, {"ssl.enabled.protocols": versions})
+        assert security_from_settings(settings).tls.minimum_version == oldest
 
 
 @pytest.mark.parametrize(("start", "said"), [("feedfeed00000002", "`keytool"), ("3082040002010330", "is damaged")])

@@ -65,7 +65,7 @@ def avro(schema: Any) -> SchemaDefinition:
 
 def rewritten(kind: Any, value: Any, schema: Any) -> bytes:
     codec = schema_codec(kind, "avro")
-    return (codec.rewriter(avro(schema)).rewrite or bytes)(codec.encode(value))
+    return (codec.build_rewriter(avro(schema)).rewrite or bytes)(codec.encode(value))
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def test_generated_classes_come_back_from_other_schemas() -> None:
         spec = Classes(rng).spec()
         codec, value = schema_codec(built(spec), "avro"), value_of(spec, rng)
         schema = varied(json.loads(codec.source.text), rng)
-        assert plain(codec.decoder(avro(schema))(rewritten(built(spec), value, schema))) == plain(value)
+        assert plain(codec.build_decoder(avro(schema))(rewritten(built(spec), value, schema))) == plain(value)
         assert not changed_units(codec.source, codec.source)
 
 

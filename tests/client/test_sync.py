@@ -80,7 +80,7 @@ def test_a_full_buffer_blocks_as_long_as_it_may_and_then_raises(broker: tuple[st
         with client.producer(buffer_memory=40_000, max_block_ms=3000) as producer:
             producer.send(topic, b"first", partition=0).result(10)
             # All of the broker: a node would replace a gateway that alone stands still.
-            signals.freeze(process.pid)
+            signals.freeze_process_tree(process.pid)
             try:
                 sent = 1
                 with pytest.raises(BufferFullError):
@@ -88,7 +88,7 @@ def test_a_full_buffer_blocks_as_long_as_it_may_and_then_raises(broker: tuple[st
                         producer.send(topic, b"x" * 1000, partition=0)
                         sent += 1
             finally:
-                signals.send(list(process.processes()), signal.SIGCONT)
+                signals.send_signal(list(process.processes()), signal.SIGCONT)
             assert 30 <= sent <= 41
             producer.flush(20)
 
@@ -134,7 +134,7 @@ def test_what_cannot_be_sent_before_the_interpreter_exits_is_said(
     try:
         done = subprocess.run(command, capture_output=True, text=True, timeout=20)
     finally:
-        signals.send(list(process.processes()), signal.SIGCONT)
+        signals.send_signal(list(process.processes()), signal.SIGCONT)
     assert done.returncode == 0
     assert "7 unacknowledged records" in done.stderr
 

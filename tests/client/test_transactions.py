@@ -242,8 +242,8 @@ def test_an_expelled_member_commits_nothing_although_no_offset_moved(
         await member._leave()
         member._membership = before
         if noticed != "never":
-            member._expel("a test")
-            await member._lose()
+            member._mark_expelled("a test")
+            await member._drop_lost_partitions()
 
     async def work() -> None:
         async with (
@@ -304,7 +304,7 @@ def test_only_records_replace_a_chosen_offset_and_markers_do_not(kafka_bootstrap
             await producer.send(name, b"aborted", partition=1)
             await producer.abort_transaction()
             reading = asyncio.create_task(consumer.batch(1))
-            while 2 not in consumer.member.uncommitted().values():
+            while 2 not in consumer.member.uncommitted_offsets().values():
                 await asyncio.wait([reading], timeout=0.01)
             reading.cancel()
             async with producer.transaction(consumer):
@@ -320,7 +320,9 @@ def test_only_records_replace_a_chosen_offset_and_markers_do_not(kafka_bootstrap
 
 
 def test_the_error_for_a_forgotten_producer_names_the_expiry() -> None:
-    failure = TransactionState("idle").refused("commit_transaction", errors.InvalidProducerIdMappingError("EndTxn"))
+    failure = TransactionState("idle").on_request_failed(
+        "commit_transaction", errors.InvalidProducerIdMappingError("EndTxn")
+    )
     assert "transactional.id.expiration.ms" in failure.hint
 
 

@@ -69,7 +69,7 @@ def test_a_retry_that_becomes_due_just_before_the_sender_waits_is_sent(monkeypat
             broker.hold = True
             send = asyncio.create_task(producer.send("t", b""))
             await until(lambda: broker.held)
-            (batch,), send_ready = producer._accumulator.unsettled(), producer._sender._send_ready
+            (batch,), send_ready = producer._accumulator.pending_batches(), producer._sender._send_ready_batches
 
             async def send_and_stall() -> None:
                 await send_ready()
@@ -77,7 +77,7 @@ def test_a_retry_that_becomes_due_just_before_the_sender_waits_is_sent(monkeypat
                     # As if another thread held the interpreter.
                     await asyncio.sleep(1)  # nothing may happen until the backoff has passed
 
-            monkeypatch.setattr(producer._sender, "_send_ready", send_and_stall)
+            monkeypatch.setattr(producer._sender, "_send_ready_batches", send_and_stall)
             broker.hold = False
             broker.held[0][0].set_exception(ConnectionLostError("lost"))
             await asyncio.wait_for(send, 5)
@@ -100,7 +100,7 @@ def test_callbacks_run_in_order_before_flush_returns_and_share_a_wake_up(monkeyp
         wake_ups.append(wake())
 
     with FakeBroker().synchronous() as producer:
-        monkeypatch.setattr(producer, "_wake", partial(counted, producer._wake))
+        monkeypatch.setattr(producer, "_wake_loop", partial(counted, producer._wake_loop))
         for number in range(100):
             token = request.set(number)
             producer.send("t", b"").add_errback(seen.append).add_callback(note, number)

@@ -11,7 +11,7 @@ import pytest
 
 import logeion
 from logeion.actors.controller.features import UNSAFE_DOWNGRADE, UPGRADE
-from logeion.client.admin.copies import can_copy, until_marked, until_unmarked
+from logeion.client.admin.copies import supports_record_copy, wait_for_mark_removal, wait_for_mirror_mark
 from logeion.client.net.cluster import Cluster
 from logeion.log.batches.copies import STEP_BATCHES
 from logeion.wire import apis, errors
@@ -123,9 +123,9 @@ def test_a_queue_passes_over_padding(broker: Broker, admin: logeion.Admin) -> No
 
 def test_a_client_waits_until_the_leaders_know_the_mark(broker: Broker, admin: logeion.Admin) -> None:
     async def check(cluster: Cluster) -> None:
-        assert await can_copy(cluster)
-        assert await until_marked(cluster, RESTORE, ["waited"]) == {("waited", 0): 4}
-        waiting = asyncio.create_task(until_unmarked(cluster, RESTORE, ["waited"]))
+        assert await supports_record_copy(cluster)
+        assert await wait_for_mirror_mark(cluster, RESTORE, ["waited"]) == {("waited", 0): 4}
+        waiting = asyncio.create_task(wait_for_mark_removal(cluster, RESTORE, ["waited"]))
         assert not (await asyncio.wait([waiting], timeout=0.1))[0]
         await asyncio.to_thread(admin.alter_topic, "waited", unset=[MARK])
         await waiting

@@ -99,7 +99,7 @@ def test_three_replicas_that_are_damaged_in_different_places_mend_each_other(tmp
         assert read(cluster) == VALUES
         for node in cluster.nodes:
             assert verify(cluster.folder_of(node, KEY)).problems == []
-            assert f"the replica of {KEY} on node {node} is damaged" in cluster.tail(5_000)
+            assert f"the replica of {KEY} on node {node} is damaged" in cluster.log_tail(5_000)
         assert metric(cluster, 1, "damage_found_total") == metric(cluster, 1, "replicas_restored_total") == 1
         assert 0 < metric(cluster, 1, "repair_bytes_total") < 50_000
 
@@ -120,7 +120,7 @@ def test_a_leader_whose_directory_is_deleted_is_copied_anew(tmp_path: Path) -> N
         cluster.kill(leader)
         restored(cluster, sound)
         assert read(cluster) == VALUES
-        assert "has had records, but its files are gone" in cluster.tail(5_000)
+        assert "has had records, but its files are gone" in cluster.log_tail(5_000)
 
         admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
         admin.delete_topics(["orders"])["orders"].result(20)
@@ -142,7 +142,11 @@ def test_accept_loss_gives_up_only_the_batch_that_no_replica_has(tmp_path: Path)
         with at_once(cluster):
             for node in cluster.nodes:
                 flip(segments(cluster, node)[0], 510_000)
-        until(lambda: cluster.tail(5_000).count("cannot be restored yet") >= 3, seconds=60, what="three failed repairs")
+        until(
+            lambda: cluster.log_tail(5_000).count("cannot be restored yet") >= 3,
+            seconds=60,
+            what="three failed repairs",
+        )
         [last] = until(lambda: len(isr := cluster.isr(KEY)) == 1 and isr, 30, "one replica in the ISR")
         directory, damaged = cluster.folder_of(last, KEY), content(cluster, last)
         assert accept_loss(directory).returncode and content(cluster, last) == damaged

@@ -14,7 +14,7 @@ from logeion.cli.kit.common import run_client
 from logeion.cli.lifecycle import job
 from logeion.cli.main import cli
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.departures import again_if_a_broker_leaves
+from logeion.client.admin.departures import retry_if_broker_leaves
 from logeion.client.admin.throttling import LEADERS, Throttling
 from logeion.client.positions import TopicPartition
 from tests.harness.polling import until
@@ -78,7 +78,7 @@ def test_work_begins_once_more_if_its_broker_leaves_after_the_deadline(tmp_path)
 
         nodes.kill(2)
         cluster.deadline_s = 0.1
-        return await again_if_a_broker_leaves(cluster, wait_for_node_2)
+        return await retry_if_broker_leaves(cluster, wait_for_node_2)
 
     with served(tmp_path, "ab") as nodes:
         assert run_client(nodes.bootstrap, 30, work) == [1]
@@ -98,7 +98,9 @@ def test_a_throttle_is_set_although_the_controller_has_just_died(tmp_path, in_th
         dead = (await admin.cluster()).controller_id
         nodes.kill(dead)
         old, new = set(nodes.nodes) - {dead}
-        await Throttling(cluster).limit({TopicPartition("orders", 0): ([old], [dead if in_the_move else new])}, 1000)
+        await Throttling(cluster).set_throttles(
+            {TopicPartition("orders", 0): ([old], [dead if in_the_move else new])}, 1000
+        )
         return f"0:{old}"
 
     with served(tmp_path, "abc", voters=3) as nodes:

@@ -37,7 +37,7 @@ def read_warnings(broker: Broker) -> str:
 
 
 def await_line(broker: Broker, text: str) -> None:
-    until(lambda: text in broker.log.read_text(), WITHIN_S, lambda: f"{text}:\n{broker.tail()}")
+    until(lambda: text in broker.log.read_text(), WITHIN_S, lambda: f"{text}:\n{broker.log_tail()}")
 
 
 @pytest.mark.skipif(library() is None, reason="needs libfaketime: apt-get install libfaketime")
@@ -99,7 +99,7 @@ def test_a_retention_of_the_operator_wins_and_each_expired_group_gets_one_line(b
     broker.start()
     with connect(broker.bootstrap) as client:
         until(lambda: not client.admin.groups(), WITHIN_S, "no group is left", pause_s=0.2)
-    until(lambda: broker.log.read_text().count("have expired (8)") == 90, WITHIN_S, broker.tail)
+    until(lambda: broker.log.read_text().count("have expired (8)") == 90, WITHIN_S, broker.log_tail)
     assert broker.log.read_text().count("run-") == 90
 
 
@@ -124,12 +124,12 @@ def test_the_node_says_what_retention_has_deleted_and_what_stalls_it(broker: Bro
 
 def test_health_and_the_log_name_a_certificate_until_it_is_renewed(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    files = authority.issue("console", hosts=["127.0.0.1"], days=29)
+    files = authority.issue_certificate("console", hosts=["127.0.0.1"], days=29)
     settings = tmp_path / "settings.toml"
     settings.write_text(f'[http]\ncert_file = "{files.cert_file}"\nkey_file = "{files.key_file}"\n')
     with running_broker(tmp_path / "node", "--config", str(settings)) as broker:
         await_line(broker, "console.pem of node 1 expires on")
         assert "console.pem of node 1 expires on" in read_warnings(broker)
-        authority.issue("console", hosts=["127.0.0.1"], days=31)
+        authority.issue_certificate("console", hosts=["127.0.0.1"], days=31)
         until(lambda: not read_warnings(broker), WITHIN_S, "no warning")
         assert broker.log.read_text().count("expires on") == 1

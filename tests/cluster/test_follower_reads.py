@@ -181,7 +181,7 @@ def javas(bootstrap: str, topic: str, folder: Path) -> Polling:
 
 
 def bytes_out(cluster: Served, node: int, topic: str) -> float:
-    (details,) = cluster.commands[node].read_details()["nodes"]
+    (details,) = cluster.commands[node].read_node_details()["nodes"]
     with urllib.request.urlopen(f"http://{details['admin'][0]}/metrics", timeout=WITHIN_S) as answer:
         return sum(map(float, re.findall(rf'bytesout_total{{.*topic="{topic}".*}} (\S+)', answer.read().decode())))
 

@@ -136,7 +136,7 @@ def test_producers_leave_the_reserve_and_go_on_in_order_after_a_deletion(tmp_pat
         create_topic(broker.bootstrap, "logs", 1, 1)
         clients = Clients(broker.bootstrap)
         clients.offer("logs", 400)
-        until(lambda: "No space left for records" in broker.tail(), WAIT_S, "a refusal")
+        until(lambda: "No space left for records" in broker.log_tail(), WAIT_S, "a refusal")
         # The leader logs a refusal before it writes the accepted batches of that turn. Its next answer follows both.
         (answer,) = clients.admin.list_offsets({TopicPartition("logs", 0): OffsetSpec.max_timestamp()}).values()
         answer.result(WAIT_S)
@@ -206,7 +206,7 @@ def test_several_gateways_start_and_serve_reads_on_a_full_disk_with_a_spent_rese
         take_the_rest(disk)
         broker.start()
         assert values(broker.bootstrap, "logs") == [bytes(RECORD)]
-        assert "Traceback" not in broker.tail(200)
+        assert "Traceback" not in broker.log_tail(200)
 
 
 @pytest.mark.second_tier
@@ -224,7 +224,9 @@ def test_a_node_replays_its_journal_and_serves_on_a_full_disk(tmp_path: Path, ki
         broker.stop(signal.SIGKILL)
         # A power cut takes from the segment all that the journal has.
         store = Store(Files(), str(disk / "logs-0"))
-        entries = [entry for link in redo.links_of(store) for entry in redo.Journals().entries(store, link)]
+        entries = [
+            entry for link in redo.list_journal_links(store) for entry in redo.Journals().read_entries(store, link)
+        ]
         os.truncate(next(disk.glob("logs-0/*.log")), min(entry.position for entry in entries))
         with (disk / "other").open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - 16 * MIB)

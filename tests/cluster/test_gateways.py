@@ -160,7 +160,7 @@ def test_logins_count_for_the_node_and_an_unknown_user_has_one_salt(tmp_path: Pa
 def test_the_default_follows_cores_and_memory(
     monkeypatch: pytest.MonkeyPatch, cores: int, gib: int, nodes: int, gateways: int
 ) -> None:
-    monkeypatch.setattr(host, "allowance", lambda: (cores, gib << 30 or None))
+    monkeypatch.setattr(host, "cpu_and_memory_limits", lambda: (cores, gib << 30 or None))
     for portable in (False, True):
         monkeypatch.setattr(host, "PORTABLE", portable)
         assert Config().with_gateways(nodes).node.gateways == (1 if portable else gateways)

@@ -107,7 +107,7 @@ def test_a_group_outlives_the_leader_of_its_offsets_and_everything_else(
         until_told(lambda: sum(len(member.records) for member in members) == sent, 20, members)  # noqa: B023
         until_told(lambda: sum(committed(admin, "g").values()) == sent, 20, members)  # noqa: B023
         after = len(members[0].of("assigning")) + len(members[1].of("assigning"))
-        assert after == before, f"the death of {victim} moved partitions\n{broker.tail()}"
+        assert after == before, f"the death of {victim} moved partitions\n{broker.log_tail()}"
     producer.close()
     assert all(event["ok"] for member in members for event in member.of("commit"))
 
@@ -126,7 +126,7 @@ def test_an_offset_fetch_outlives_the_leader_of_the_offsets(protocol: str, broke
 
         def stop_workers(*_: Any) -> None:
             workers.extend(map(broker.process_of, ("partition/__consumer_offsets-0", "coordinator/g")))
-            signals.send(workers, signal.SIGSTOP)
+            signals.send_signal(workers, signal.SIGSTOP)
 
         def has_asked() -> bool:
             messages.extend(consumer.consume(1, 0.01))
@@ -137,7 +137,7 @@ def test_an_offset_fetch_outlives_the_leader_of_the_offsets(protocol: str, broke
             until(has_asked, 30, "the consumer's OffsetFetch")
             until(broker.serves, 30, "the gateway reads that request, and a later one")
         finally:
-            signals.send(workers, signal.SIGKILL)
+            signals.send_signal(workers, signal.SIGKILL)
         assert [(got.error(), got.value()) for got in messages or consumer.consume(1, 30)] == [(None, b"unread")]
 
 
@@ -204,5 +204,5 @@ def test_ten_thousand_groups_are_known_without_a_coordinator(broker: Broker) -> 
     assert admin.describe_groups(["g1"])["g1"]["group_state"] == "Empty"
     admin.close()
     assert not coordinators(broker)
-    indexed = re.findall(r"(\d+) groups indexed in ([0-9.]+) s", broker.tail(200))
+    indexed = re.findall(r"(\d+) groups indexed in ([0-9.]+) s", broker.log_tail(200))
     assert indexed[-1][0] == "10000"

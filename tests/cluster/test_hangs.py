@@ -60,7 +60,7 @@ def test_a_node_whose_agent_hangs_serves_again_by_itself(cluster: Cluster, kind:
     hung = cluster.actor(kind, node=cluster.nodes[1])
     cluster.pause(hung)
     began = time.monotonic()
-    until(lambda: back(cluster, hung, watcher), BACK_S + SLACK_S, f"{hung} is replaced\n{cluster.tail()}")
+    until(lambda: back(cluster, hung, watcher), BACK_S + SLACK_S, f"{hung} is replaced\n{cluster.log_tail()}")
     print(f"{kind}: {time.monotonic() - began:.2f} s")
     cluster.wait_healthy()
 
@@ -74,7 +74,9 @@ def test_topics_are_created_again_soon_when_the_leading_controller_hangs(cluster
     # First at the node whose own Controller it is: the way of its requests leads over the one that hangs.
     for node in (hung.node, *(node for node in cluster.nodes if node != hung.node)):
         deadline = began + CONTROL_S + SLACK_S - time.monotonic()
-        until(lambda node=node: creates(cluster, node, f"made-{node}"), deadline, f"{node} creates\n{cluster.tail()}")
+        until(
+            lambda node=node: creates(cluster, node, f"made-{node}"), deadline, f"{node} creates\n{cluster.log_tail()}"
+        )
         print(f"node {node}: {time.monotonic() - began:.2f} s")
     assert not hung.alive()
     cluster.wait_healthy()
@@ -92,7 +94,11 @@ def test_an_actor_that_cannot_be_forked_is_started_once_there_are_open_files_aga
         gateway = cluster.actor("gateway", node=cluster.nodes[0])
         resource.prlimit(supervisor, resource.RLIMIT_NOFILE, (fewer, limits[1]))
         cluster.kill(gateway)
-        until(lambda: "cannot start actor=gateway" in cluster.tail(5_000), 30, "the Supervisor reports the failed fork")
+        until(
+            lambda: "cannot start actor=gateway" in cluster.log_tail(5_000),
+            30,
+            "the Supervisor reports the failed fork",
+        )
         resource.prlimit(supervisor, resource.RLIMIT_NOFILE, limits)
         cluster.wait_healthy()
         assert cluster.actor("supervisor", node=cluster.nodes[0]).pid == supervisor

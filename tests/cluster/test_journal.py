@@ -52,7 +52,7 @@ def test_records_that_only_the_journal_has_are_served_by_another_number_of_worke
         gone(before)
         old = set(links(broker))
         for link in old:
-            segment = link.with_name(names.stem(0) + names.LOG)
+            segment = link.with_name(names.segment_stem(0) + names.LOG)
             os.truncate(segment, segment.read_bytes().index(b"value-8"))
             if rebooted:
                 point = checkpoints.RecoveryPoint(offset=0, boot_id="an earlier boot")

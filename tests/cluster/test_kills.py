@@ -32,14 +32,14 @@ def broker(tmp_path: Path) -> Iterator[Broker]:
 def test_serves_again_after_the_death_of_any_process(broker: Broker, name: str) -> None:
     victims = broker.kill_processes(f"logeion[1] {name}")
     gone(victims)
-    until(lambda: broker.serves() and broker.whole(), READY_S, f"serving after the end of {name}\n{broker.tail()}")
+    until(lambda: broker.serves() and broker.whole(), READY_S, f"serving after the end of {name}\n{broker.log_tail()}")
     assert broker.process is not None and broker.process.poll() is None
 
 
 def test_serves_again_after_the_death_of_all_processes_at_once(broker: Broker) -> None:
     victims = broker.kill_processes(*(f"logeion[1] {name}" for name in FIXED))
     gone(victims)
-    until(lambda: broker.serves() and broker.whole(), READY_S, f"serving\n{broker.tail()}")
+    until(lambda: broker.serves() and broker.whole(), READY_S, f"serving\n{broker.log_tail()}")
 
 
 def test_the_death_of_the_command_takes_all_along_and_a_second_one_starts_at_once(broker: Broker) -> None:
@@ -69,7 +69,9 @@ def test_a_real_fault_ends_a_process_instead_of_repeating_for_ever(broker: Broke
     title = broker.processes()[pid]
     os.kill(pid, signal.SIGSEGV)
     gone({pid: title})
-    until(lambda: broker.serves() and broker.whole(), READY_S, f"serving after the fault of {name}\n{broker.tail()}")
+    until(
+        lambda: broker.serves() and broker.whole(), READY_S, f"serving after the fault of {name}\n{broker.log_tail()}"
+    )
     # The scan of the logs must see this fault, as it would see one of compiled code.
     if name in ("controller", "node", "gateway"):
         (found,) = until(logs_of_nodes.news, READY_S, "the fault is in the log")

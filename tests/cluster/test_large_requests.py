@@ -106,4 +106,4 @@ def test_a_large_commit_is_read_back(client: RawClient) -> None:
 )
 def test_the_log_names_the_limit_that_closed_a_connection(broker: Broker, frame: Any, cause: str) -> None:
     assert not ask(broker.bootstrap, frame())
-    until(lambda: cause in broker.tail(), 30, cause)
+    until(lambda: cause in broker.log_tail(), 30, cause)

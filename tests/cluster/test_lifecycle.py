@@ -30,7 +30,7 @@ class Secured(Served):
 
     def __init__(self, folder: Path) -> None:
         authority = Authority(folder / "certs")
-        cert, key = authority.issue("node", hosts=LOOPBACK)
+        cert, key = authority.issue_certificate("node", hosts=LOOPBACK)
         users = folder / "users"
         users.touch(0o600)
         users.write_text("admin=password-of-admin\nada=password-of-ada\n")
@@ -215,7 +215,7 @@ def test_the_check_before_a_restart_finds_what_would_end_the_start(
     Served(tmp_path, "a")
     file, data = tmp_path / "node-1.toml", tmp_path / "data-1"
     data.mkdir()
-    (data / identity.NAME).write_text(identity.text(identity.Identity(node=1, directory_id="d")))
+    (data / identity.NAME).write_text(identity.format_properties(identity.Identity(node=1, directory_id="d")))
     file.write_text(file.read_text().replace(old, new))
     done = CliRunner().invoke(cli, f"serve --check --config {file}")
     assert done.exit_code == 1 and cause in done.output

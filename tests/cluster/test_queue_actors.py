@@ -70,7 +70,7 @@ def ask_store(cluster: Cluster, message: m.Message) -> Any:
         paths = (cluster.folder_of(cluster.leader(STORE).node) / "run").glob("queuestore-*.sock")
         try:
             with BlockingLane(next(paths), "test") as lane:
-                return lane.ask(message, iter([ANSWER_S] * 100))
+                return lane.request(message, iter([ANSWER_S] * 100))
         except (OSError, EOFError, StopIteration):
             return None
 

@@ -132,7 +132,7 @@ def test_a_back_up_from_before_queues_still_opens(nodes: Cluster, worker: Member
     run("backup", "create", tmp_path, "mail", "-b", nodes.bootstrap)
     manifest = json.loads((tmp_path / archive.MANIFEST).read_text())
     assert manifest["topics"][0].pop("queues")
-    archive.finish(tmp_path, manifest)
+    archive.write_manifest(tmp_path, manifest)
     assert "queue" not in run("backup", "restore", tmp_path, "mail=older", "-b", nodes.bootstrap).split()
 
 

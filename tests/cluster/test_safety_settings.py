@@ -8,7 +8,7 @@ import pytest
 
 import logeion
 from logeion.actors.metadata.safety import FLUSH, MIN_ISR
-from logeion.cli.node.differences import of_settings
+from logeion.cli.node.differences import find_setting_differences
 from tests.harness.polling import until
 from tests.harness.served import Served, served
 
@@ -49,7 +49,7 @@ def restart(cluster: Served, node: int, lines: str = "") -> None:
 )
 def test_a_difference_is_a_problem_only_while_nodes_use_different_safety_settings(first, both, verdicts):
     plain = {"logeion.topics.configs": "", "logeion.storage.flush": "ack"} | both
-    assert [finding.verdict for finding in of_settings({1: plain | first, 2: plain, 3: {}})] == verdicts
+    assert [finding.verdict for finding in find_setting_differences({1: plain | first, 2: plain, 3: {}})] == verdicts
 
 
 @pytest.mark.second_tier

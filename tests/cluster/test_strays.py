@@ -18,7 +18,7 @@ SEGMENT = f"{0:020d}.log"
 
 def test_a_node_that_missed_a_deletion_removes_that_topic_and_keeps_unknown_partitions():
     with testing.cluster(3, {"storage.metadata_snapshot_bytes": "4096"}) as cluster:
-        run, data = Commands(cluster.address(1)), cluster._data(3)
+        run, data = Commands(cluster.address(1)), cluster._data_directory(3)
         gone, stays = cluster.topic(), cluster.topic()
         with logeion.connect(cluster.bootstrap) as client, client.producer() as producer:
             for topic in (gone, stays):
@@ -26,7 +26,7 @@ def test_a_node_that_missed_a_deletion_removes_that_topic_and_keeps_unknown_part
         cluster.wait_healthy()
         cluster.kill(3)
         for topic in (gone, stays):
-            Store(Files(), str(data / f"{topic}-0")).keep([SEGMENT], str(data / f"{topic}-0.cut"))
+            Store(Files(), str(data / f"{topic}-0")).hard_link_into([SEGMENT], str(data / f"{topic}-0.cut"))
         # Metadata that was rolled back lacks a topic, and an added partition.
         for name in ("newer-0", f"{stays}-1"):
             shutil.copytree(data / f"{stays}-0", data / name)

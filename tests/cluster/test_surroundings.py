@@ -93,7 +93,7 @@ def test_a_node_does_not_wait_for_a_reader_that_does_not_read(piped: Piped) -> N
 @pytest.mark.parametrize("streams", [">&- 2>&-", ">/dev/full 2>&1"])
 def test_a_node_runs_without_streams(tmp_path: Path, streams: str) -> None:
     broker = Broker(tmp_path)
-    broker.launch(["bash", "-c", f'exec "$@" <&- {streams}', "bash", *broker.up()])
+    broker.launch(["bash", "-c", f'exec "$@" <&- {streams}', "bash", *broker.up_command()])
     try:
         broker.must_get_ready()
         assert broker.serves()
@@ -122,11 +122,11 @@ def test_a_stop_waits_for_a_busy_disk_and_is_clean(tmp_path: Path, flush: str) -
         os.mkfifo(broker.gate)
         os.kill(broker.pid, signal.SIGTERM)
         # Only the gate lets it end; by then a process that does nothing would have been killed.
-        until(lambda: "the stop waits for actor=worker/1.1" in broker.tail(), 20.0, "it waits for the disk")
+        until(lambda: "the stop waits for actor=worker/1.1" in broker.log_tail(), 20.0, "it waits for the disk")
         opened = os.open(broker.gate, os.O_RDWR)
         assert broker.process is not None and broker.process.wait(STOP_S) == 0
         os.close(opened)
-        assert "signal=" not in broker.tail() and "killed" not in broker.tail()
+        assert "signal=" not in broker.log_tail() and "killed" not in broker.log_tail()
         assert (broker.data / "clean-shutdown").exists()
     finally:
         broker.stop()
@@ -137,7 +137,7 @@ def test_a_process_hears_a_sigterm_that_the_kernel_hands_to_another_thread(tmp_p
         pid = broker.pid_of("controller")
         # Linux prefers the thread whose id the sender names.
         os.kill(next(int(task) for task in os.listdir(f"/proc/{pid}/task") if int(task) != pid), signal.SIGTERM)
-        until(lambda: f"pid={pid} status=0" in broker.tail(), 20.0, "the Controller has stopped cleanly")
+        until(lambda: f"pid={pid} status=0" in broker.log_tail(), 20.0, "the Controller has stopped cleanly")
 
 
 def test_a_second_signal_ends_a_stop_that_waits_for_the_disk(tmp_path: Path) -> None:
@@ -147,7 +147,7 @@ def test_a_second_signal_ends_a_stop_that_waits_for_the_disk(tmp_path: Path) -> 
         os.mkfifo(broker.gate)
         before = broker.processes()
         os.kill(broker.pid, signal.SIGTERM)
-        until(lambda: "the stop waits for" in broker.tail(), 20.0, "it waits for the disk")
+        until(lambda: "the stop waits for" in broker.log_tail(), 20.0, "it waits for the disk")
         os.kill(broker.pid, signal.SIGTERM)
         assert broker.process is not None and broker.process.wait(STOP_S) == 0
         gone(before)
@@ -233,13 +233,13 @@ def test_a_node_that_waits_for_its_voters_stops_without_a_word_of_errors(tmp_pat
     (tmp_path / "secret").touch(0o600)
     (tmp_path / "secret").write_text("a secret that is long enough")
     ports = Ports()
-    voters = [f"{node}@127.0.0.1:{ports.one('127.0.0.1', '')}" for node in (1, 2, 3)]
+    voters = [f"{node}@127.0.0.1:{ports.reserve_any_port('127.0.0.1', '')}" for node in (1, 2, 3)]
     (tmp_path / "node.toml").write_text(
         f'[node]\nid = 1\ndata_dir = "{tmp_path}/data"\n[listeners]\nport = 0\n[http]\nport = 0\n'
         f'[cluster]\nvoters = {json.dumps(voters)}\nsecret_file = "{tmp_path}/secret"\n'
     )
     node = Command(tmp_path)
-    node.launch(node.serve(tmp_path / "node.toml"))
+    node.launch(node.serve_command(tmp_path / "node.toml"))
     try:
         until(lambda: "controller serves" in node.log.read_text(), READY_S, "it waits for its voters")
         assert node.stop() == 0
@@ -263,7 +263,7 @@ def test_a_node_takes_any_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         assert broker.serves()
         assert broker.stop() == 0
     assert (real / "deeper" / "data" / "orders-0").is_dir()
-    assert "Traceback" not in broker.tail()
+    assert "Traceback" not in broker.log_tail()
 
 
 def test_nohup_keeps_a_node_when_its_terminal_ends(tmp_path: Path) -> None:
@@ -303,7 +303,7 @@ def test_a_node_starts_on_a_disk_that_is_full(tmp_path: Path) -> None:
                 pass
         broker.start()
         assert broker.serves()
-        assert "Traceback" not in broker.tail(200)
+        assert "Traceback" not in broker.log_tail(200)
         assert broker.stop() == 0
     finally:
         broker.stop()
@@ -355,8 +355,8 @@ def test_a_node_whose_directory_is_deleted_says_so_and_ends(tmp_path: Path, flag
         shutil.rmtree(broker.data, ignore_errors=True)
         assert broker.process is not None and broker.process.wait(STOP_S) == 1
         gone(before)
-        assert f"logeion: {broker.data} was removed or moved while the node ran\ntry: " in broker.tail()
-        assert "Traceback" not in broker.tail(200)
+        assert f"logeion: {broker.data} was removed or moved while the node ran\ntry: " in broker.log_tail()
+        assert "Traceback" not in broker.log_tail(200)
 
 
 def test_the_command_ends_if_it_finds_two_ended_nodes_at_once(tmp_path: Path) -> None:

@@ -40,7 +40,7 @@ class Several(Command):
         return self.log.read_text(errors="replace")
 
     def details(self) -> list[dict[str, Any]]:
-        details = self.read_details()
+        details = self.read_node_details()
         assert details["pid"] == self.pid and details["cluster_id"]
         return details["nodes"]
 
@@ -86,7 +86,7 @@ def test_three_nodes_are_one_cluster_from_the_first_screen_on(several: Several) 
 
 def test_without_a_ready_file_the_log_begins_after_the_overview(several: Several) -> None:
     several.launch(
-        [word for word in several.up(*several.flags) if word not in ("--ready-file", str(several.ready_file))]
+        [word for word in several.up_command(*several.flags) if word not in ("--ready-file", str(several.ready_file))]
     )
     screen = until(lambda: several.said() if "topic describe" in several.said() else None, READY_S, "the screen")
     [line] = [line for line in screen.partition("nodes ready")[0].splitlines() if " INFO " in line]
@@ -97,7 +97,9 @@ def test_without_a_ready_file_the_log_begins_after_the_overview(several: Several
 
 def test_ctrl_c_at_a_terminal_reaches_all_processes_and_ends_in_order(several: Several) -> None:
     terminal, theirs = pty.openpty()
-    several.launch(several.up(*several.flags), stdin=theirs, stdout=theirs, preexec_fn=lambda: os.login_tty(theirs))
+    several.launch(
+        several.up_command(*several.flags), stdin=theirs, stdout=theirs, preexec_fn=lambda: os.login_tty(theirs)
+    )
     os.close(theirs)
     screen = read_until(terminal, b"topic describe")
     assert b"3 nodes ready" in screen
@@ -141,14 +143,14 @@ def test_a_signal_stops_all_nodes_in_order(several: Several, number: signal.Sign
 
 def test_kill_9_of_the_command_leaves_nothing_and_another_one_starts_at_once(several: Several) -> None:
     several.start()
-    cluster = several.read_details()["cluster_id"]
+    cluster = several.read_node_details()["cluster_id"]
     before = several.processes()
     assert several.process is not None
     several.process.kill()
     several.process.wait()
     several.start()
     gone({pid: title for pid, title in before.items() if pid != several.pid})
-    assert several.read_details()["cluster_id"] == cluster
+    assert several.read_node_details()["cluster_id"] == cluster
     assert several.stop() == 0
 
 

@@ -14,7 +14,7 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
-from logeion.schemas.framing import KEY_HEADER, prefix
+from logeion.schemas.framing import KEY_HEADER, encode_schema_prefix
 from logeion.wire import apis
 from logeion.wire.records import Record, build_batch
 from tests.harness.cluster import Cluster, running_cluster
@@ -93,16 +93,22 @@ def refusals(answer: Any) -> dict[int, str]:
 def test_a_record_must_name_a_schema_of_the_topics_subject(cluster: Cluster, rest: Rest) -> None:
     create(cluster, "ids", BY_ID | {"redpanda.key.schema.id.validation": "true"})
     value, key = rest.register("ids-value", record("Ids")), rest.register("ids-key", '"string"')
-    good = Record(key=b"\0", value=prefix(value["id"]) + b"anything", headers=[(KEY_HEADER, prefix(key["guid"]))])
+    good = Record(
+        key=b"\0",
+        value=encode_schema_prefix(value["id"]) + b"anything",
+        headers=[(KEY_HEADER, encode_schema_prefix(key["guid"]))],
+    )
     assert refusals(send(cluster, "ids", good, Record())) == {}
-    found = refusals(send(cluster, "ids", good, prefix(key["id"]), prefix(9999), Record(key=b"plain")))
+    found = refusals(
+        send(cluster, "ids", good, encode_schema_prefix(key["id"]), encode_schema_prefix(9999), Record(key=b"plain"))
+    )
     assert found.keys() == {1, 2, 3}
     assert f"the schema {key['id']} is no version of the subject ids-value" in found[1]
     assert "the schema 9999 is not in the registry" in found[2]
     assert found[3].startswith("the key is refused: it names no schema")
     rest.ok("PUT", "/config/ids-value", {"compatibility": "NONE"})
     rest.register("ids-value", '"string"')
-    assert refusals(send(cluster, "ids", prefix(key["id"]))) == {}, "a refusal is never remembered"
+    assert refusals(send(cluster, "ids", encode_schema_prefix(key["id"]))) == {}, "a refusal is never remembered"
 
 
 @pytest.mark.parametrize(("strategy", "start"), [("RecordNameStrategy", ""), ("TopicRecordNameStrategy", "both-")])
@@ -113,9 +119,18 @@ def test_the_subject_can_be_made_of_the_records_name(cluster: Cluster, rest: Res
     titled = rest.register(f"{start}Titled", '{"title": "Titled"}', schemaType="JSON")["id"]
     proto = rest.register(f"{start}shop.Order.Line", PROTO, schemaType="PROTOBUF")["id"]
     elsewhere, nameless = (rest.register(f"{topic}-{n}", text)["id"] for n, text in enumerate([record("B"), '"int"']))
-    allowed = [prefix(avro), prefix(titled), prefix(proto, (0, 0))]
+    allowed = [encode_schema_prefix(avro), encode_schema_prefix(titled), encode_schema_prefix(proto, (0, 0))]
     assert refusals(send(cluster, topic, *allowed)) == {}
-    found = refusals(send(cluster, topic, *allowed, prefix(proto, (1,)), prefix(elsewhere), prefix(nameless)))
+    found = refusals(
+        send(
+            cluster,
+            topic,
+            *allowed,
+            encode_schema_prefix(proto, (1,)),
+            encode_schema_prefix(elsewhere),
+            encode_schema_prefix(nameless),
+        )
+    )
     assert found.keys() == {3, 4, 5}
     assert f"the subject {start}B;" in found[4] and "has no name" in found[5]
 
@@ -126,10 +141,10 @@ def test_a_payload_that_does_not_fit_is_refused_with_record_and_field(cluster: C
     rest.register("money", record("Money", "cents"))
     priced = json.dumps({"type": "record", "name": "P", "fields": [{"name": "price", "type": "Money"}]})
     references = [{"name": "Money", "subject": "money", "version": 1}]
-    avro = prefix(rest.register("payloads-value", priced, references=references)["id"])
+    avro = encode_schema_prefix(rest.register("payloads-value", priced, references=references)["id"])
     typed = json.dumps({"properties": {"n": {"type": "integer"}}})
-    text = prefix(rest.register("payloads-value", typed, schemaType="JSON")["id"])
-    proto = prefix(rest.register("payloads-value", PROTO, schemaType="PROTOBUF")["id"], (0,))
+    text = encode_schema_prefix(rest.register("payloads-value", typed, schemaType="JSON")["id"])
+    proto = encode_schema_prefix(rest.register("payloads-value", PROTO, schemaType="PROTOBUF")["id"], (0,))
     good = [avro + b"\2", text + b'{"n": 1}', proto + b"\x0a\1a"]
     assert refusals(send(cluster, "payloads", *good)) == {}
     answer = send(cluster, "payloads", *good, avro + b"\x80", text + b'{"n": "1"}', proto + b"\x08\1")
@@ -155,7 +170,7 @@ def test_a_restore_takes_records_from_before_the_validation(cluster: Cluster, tm
 def test_a_check_that_would_never_end_is_refused_and_the_next_one_works(cluster: Cluster, rest: Rest) -> None:
     create(cluster, "endless", BY_PAYLOAD)
     twice = [{"items": {"$ref": "#"}, "contains": {"$ref": "#"}, "minItems": least} for least in (0, 1)]
-    start = prefix(
+    start = encode_schema_prefix(
         rest.register("endless-value", json.dumps({"type": ["array", "null"], "anyOf": twice}), schemaType="JSON")["id"]
     )
     answer = send(cluster, "endless", start + b"[" * 90 + b"1" + b"]" * 90)

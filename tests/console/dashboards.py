@@ -56,10 +56,10 @@ def queries(dashboard: dict[str, Any]) -> Iterator[tuple[str, str]]:
 def scraping(cluster: Cluster, folder: Path) -> Iterator[Evaluate]:
     """Prometheus with the generated configuration and rules."""
     read_token = Path(cluster.details["nodes"][0]["token_file"]).with_name("read.token")
-    text = prometheus.configuration([address(cluster, node) for node in cluster.nodes], str(read_token))
+    text = prometheus.render_scrape_config([address(cluster, node) for node in cluster.nodes], str(read_token))
     text = text.replace("15s", "1s").replace("- targets:", f"- labels: {json.dumps(LABELS)}\n        targets:")
     (folder / "prometheus.yml").write_text(text)
-    (folder / prometheus.RULES_FILE).write_text(prometheus.rules())
+    (folder / prometheus.RULES_FILE).write_text(prometheus.render_alert_rules())
     with prometheus_in(folder) as evaluate:
         yield evaluate
 
@@ -113,7 +113,7 @@ def use(cluster: Cluster, evaluate: Evaluate) -> None:
 
 
 def main(files: list[str]) -> int:
-    dashboards = [json.loads(Path(file).read_text()) for file in files] or [grafana.dashboard()]
+    dashboards = [json.loads(Path(file).read_text()) for file in files] or [grafana.build_dashboard()]
     failed = False
     with tempfile.TemporaryDirectory() as folder, running(Path(folder)) as cluster:
         with scraping(cluster, Path(folder)) as evaluate:

@@ -15,7 +15,7 @@ from logeion.actors.node.http.access import open_guard
 from logeion.actors.settings.loading import load
 from logeion.console import tokens
 from logeion.console.access import Guard, Need
-from logeion.console.app import console
+from logeion.console.app import create_app
 from logeion.console.routes import Call, Route
 from logeion.wire.errors import ConfigError
 from tests.console.test_app import SomeNode
@@ -50,17 +50,17 @@ GUARD = Guard(token="admin", read_token="reader", open_records=True, hosts=froze
 )
 def test_what_a_request_may_do(rules: dict[str, Any], headers: dict[str, str], allowed: str) -> None:
     guard, sent = replace(GUARD, **rules), {"host": "localhost:9644", **headers}
-    assert [need.value for need in Need if not guard.refusal(need, sent)] == ["nothing", *allowed.split()]
+    assert [need.value for need in Need if not guard.denial_reason(need, sent)] == ["nothing", *allowed.split()]
 
 
 def test_a_change_needs_a_post_with_the_token_and_a_small_valid_body() -> None:
     done: list[int] = []
 
     async def change(call: Call) -> None:
-        done.append(call.body(int))
+        done.append(call.parse_body(int))
 
     async def statuses() -> list[int]:
-        transport = httpx.ASGITransport(app=console(SomeNode(), GUARD, [Route("/change", Need.WRITE, change)]))
+        transport = httpx.ASGITransport(app=create_app(SomeNode(), GUARD, [Route("/change", Need.WRITE, change)]))
         async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as client:
             answers = [await client.post("/change?token=admin", content="1"), await client.options("/change")]
             client.headers["authorization"] = "Bearer admin"
@@ -94,7 +94,11 @@ def test_the_nodes_of_a_cluster_have_one_token(tmp_path: Path) -> None:
 def test_a_token_file_replaces_the_token_unless_it_is_short(tmp_path: Path) -> None:
     file = tmp_path / "mine"
     file.write_text("t" * 20 + "\n")
-    assert guard_of(tmp_path, {"http.token_file": str(file)}).token == tokens.read(tmp_path / tokens.ADMIN) == "t" * 20
+    assert (
+        guard_of(tmp_path, {"http.token_file": str(file)}).token
+        == tokens.read_token_file(tmp_path / tokens.ADMIN)
+        == "t" * 20
+    )
     file.write_text("short")
     with pytest.raises(ConfigError, match="16 to 512"):
         guard_of(tmp_path, {"http.token_file": str(file)})
@@ -109,6 +113,8 @@ def test_a_command_sends_a_token_only_to_the_node_of_its_file(tmp_path: Path, mo
     monkeypatch.delenv(tokens.ENVIRONMENT, raising=False)
     token = guard_of(tmp_path).token
     (tmp_path / "run").mkdir()
-    PortFile(tmp_path / "run" / "admin-port", shared=False).keep(9644)
-    assert tokens.find(str(tmp_path), "127.0.0.1", 9644) == token
-    assert tokens.find(str(tmp_path), "127.0.0.1", 9645) == tokens.find(str(tmp_path), "localhost", 9644) == ""
+    PortFile(tmp_path / "run" / "admin-port", shared=False).save_port(9644)
+    assert tokens.find_token(str(tmp_path), "127.0.0.1", 9644) == token
+    assert (
+        tokens.find_token(str(tmp_path), "127.0.0.1", 9645) == tokens.find_token(str(tmp_path), "localhost", 9644) == ""
+    )

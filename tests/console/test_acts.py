@@ -18,7 +18,7 @@ from logeion import Acl, TopicPartition
 from logeion.client.admin.throttling import FOLLOWERS, RATES
 from logeion.console import tokens
 from logeion.schemas import parse
-from logeion.schemas.framing import prefix
+from logeion.schemas.framing import encode_schema_prefix
 from logeion.wire import apis
 from tests.console.users import PASSWORD, WITHIN_S, Users, whole, with_users
 from tests.harness.polling import until
@@ -128,7 +128,7 @@ def test_an_acl_for_one_address_holds_for_the_browsers_address_at_every_node_unt
 
 def test_the_events_that_name_users_are_not_for_the_read_token(users: Users, http: httpx.Client) -> None:
     post(http, "topic/create", name="noted")
-    reader = tokens.read(Path(users.nodes.details["nodes"][0]["token_file"]).with_name(tokens.READ))
+    reader = tokens.read_token_file(Path(users.nodes.details["nodes"][0]["token_file"]).with_name(tokens.READ))
     for node in users.nodes.nodes:
         query = "/api/events?match=created topic 'noted'"
         (event,) = whole(users.with_token(node), query).json()["events"]
@@ -307,7 +307,7 @@ def test_a_download_that_fails_has_no_end_and_one_that_is_left_frees_its_place(
 def test_a_field_is_found_in_json_and_in_values_with_a_schema(users: Users, http: httpx.Client) -> None:
     schema = record("Order", "id")
     named, encode = (
-        prefix(users.registry().register("orders", schema)["id"]),
+        encode_schema_prefix(users.registry().register("orders", schema)["id"]),
         parse("AVRO", schema).encode,
     )
     until(lambda: http.get("/api/subject?name=orders").status_code == 200, WITHIN_S)
@@ -327,7 +327,7 @@ def test_a_field_is_found_in_json_and_in_values_with_a_schema(users: Users, http
         assert http.get(f"/api/records?topic={topic}&{bad}").status_code == 400
     # The registry refuses this number of schemas. The download must not look complete then.
     ids = [users.registry().register(f"many-{number}", record(f"R{number}"))["id"] for number in range(51)]
-    many = filled(users, [prefix(number) for number in ids], 1)
+    many = filled(users, [encode_schema_prefix(number) for number in ids], 1)
     assert "50 schemas" in http.get(f"/api/records?topic={many}&field=id").json()["error"]
     with pytest.raises(httpx.RemoteProtocolError):
         lines(http, topic=many, field="id")

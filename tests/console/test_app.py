@@ -6,7 +6,7 @@ import asyncio
 
 import httpx
 
-from logeion.console.app import console
+from logeion.console.app import create_app
 from logeion.console.view import ActorRow, ClusterRow, Metric, NodeRow
 
 ROW = ActorRow(
@@ -30,10 +30,10 @@ class SomeNode:
     def actors(self) -> list[ActorRow]:
         return [ROW]
 
-    def unready(self) -> list[str]:
+    def not_ready_reasons(self) -> list[str]:
         return self.reasons
 
-    def cluster(self) -> ClusterRow:
+    def cluster_state(self) -> ClusterRow:
         return ClusterRow(
             cluster_id="c",
             healthy=True,
@@ -59,7 +59,7 @@ class SomeNode:
 
 def get(node: SomeNode, path: str, method: str = "GET") -> httpx.Response:
     async def ask() -> httpx.Response:
-        transport = httpx.ASGITransport(app=console(node))
+        transport = httpx.ASGITransport(app=create_app(node))
         async with httpx.AsyncClient(transport=transport, base_url="http://node") as client:
             return await client.request(method, path)
 

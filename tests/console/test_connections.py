@@ -56,7 +56,7 @@ async def admin_port(folder: Path, tls: bool, **limits: float) -> AsyncIterator[
     config = Config(http=HttpSection(cert_file=f"{folder}/node.pem", key_file=f"{folder}/node.key"))
     port = AdminPort(["127.0.0.1"], 0, http_context(config) if tls else None)
     with pytest.MonkeyPatch.context() as patch, contextlib.closing(port):
-        patch.setattr(http_routes, "application", lambda *_: app)
+        patch.setattr(http_routes, "build_application", lambda *_: app)
         for name, value in limits.items():
             patch.setattr(connections, name, value)
         await port.serve(SimpleNamespace(config=config), None)
@@ -78,7 +78,7 @@ async def test_a_stalled_connection_gives_way_but_a_request_in_work_stays(
             reader = await send(STALLS[stall])
             if STALLS[stall].endswith(b"\n"):
                 assert b"200" in await reader.readline()
-            await until(lambda: sum(not connection._waits() for connection in state.connections) == 1)
+            await until(lambda: sum(not connection._is_waiting_for_client() for connection in state.connections) == 1)
         assert b"200" in await (await send(GET % b"")).readline() and len(state.connections) <= 4
         go.set()
         assert b"200" in await patient.readline()

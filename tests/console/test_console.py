@@ -357,8 +357,8 @@ def test_the_counters_of_a_topic_agree_with_its_log(nodes: Cluster) -> None:
 
 
 def test_prometheus_has_data_for_every_panel_and_rule(nodes: Cluster, tmp_path: Path) -> None:
-    panels = [query for _, query in dashboards.queries(grafana.dashboard())]
-    in_rules = re.findall(r"\b(?:kafka|logeion|process)_\w+", prometheus.rules())
+    panels = [query for _, query in dashboards.queries(grafana.build_dashboard())]
+    in_rules = re.findall(r"\b(?:kafka|logeion|process)_\w+", prometheus.render_alert_rules())
     # These nodes have no certificate. tests/console/test_security_metrics.py has a node with some.
     in_rules = [name for name in in_rules if "certificate" not in name]
     # These need a consumer, or its failure. tests/progress/test_incidents.py has them.

@@ -590,7 +590,7 @@ def test_no_password_is_asked_for_without_tls(shop: Shop, browser: Browser) -> N
 
 
 def test_a_login_over_https_expires(browser: Browser, tmp_path: Path) -> None:
-    cert_file, key_file = Authority(tmp_path).issue("console", hosts=[*LOOPBACK, OTHER_HOST])
+    cert_file, key_file = Authority(tmp_path).issue_certificate("console", hosts=[*LOOPBACK, OTHER_HOST])
     https = {"http.cert_file": str(cert_file), "http.key_file": str(key_file), "http.login_ms": "1000"}
     with (
         secured_broker(https) as broker,

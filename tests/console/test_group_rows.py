@@ -17,7 +17,7 @@ from logeion.actors.runtime.cluster.permissions import DESCRIBE, EVERYTHING, GRO
 from logeion.actors.settings.sections import AclsSection
 from logeion.console import http_client, tokens
 from logeion.wire.acls import PatternType, Permission
-from logeion.wire.receipts import receipt_name
+from logeion.wire.receipts import receipt_group_name
 from tests.harness.polling import until
 
 
@@ -28,8 +28,8 @@ def test_rows_are_kept_for_some_callers_until_the_image_changes() -> None:
     acl = Acl(GROUP, PatternType.LITERAL, "billing", "User:ada", "*", DESCRIBE, Permission.ALLOW)
 
     async def rows_of(user: str) -> list[Listed]:
-        access.follow(image.security)
-        return await gathered.rows(image, Permissions(access, f"User:{user}", "127.0.0.1"))
+        access.update_acls(image.security)
+        return await gathered.visible_rows(image, Permissions(access, f"User:{user}", "127.0.0.1"))
 
     async def run() -> None:
         image.apply(AclChanged(acl=acl))
@@ -38,10 +38,10 @@ def test_rows_are_kept_for_some_callers_until_the_image_changes() -> None:
         assert await rows_of("bob") == []
         image.apply(AclChanged(acl=acl, removed=True))
         assert await rows_of("ada") == []
-        whole = await gathered.rows(image, EVERYTHING)
+        whole = await gathered.visible_rows(image, EVERYTHING)
         for number in range(VIEWS_MAX):
             await rows_of(f"user-{number}")
-        again = await gathered.rows(image, EVERYTHING)
+        again = await gathered.visible_rows(image, EVERYTHING)
         assert again == whole == first and again is not whole
 
     asyncio.run(run())
@@ -49,7 +49,7 @@ def test_rows_are_kept_for_some_callers_until_the_image_changes() -> None:
 
 def test_the_receipt_of_an_import_has_no_lag(logeion_broker, logeion_topic) -> None:
     topic = logeion_topic()
-    groups = [topic, receipt_name(b"", topic, "")]
+    groups = [topic, receipt_group_name(b"", topic, "")]
     with logeion.connect(logeion_broker.bootstrap) as client:
         client.producer().send(topic, b"row", partition=0).result()
         for group in groups:
@@ -57,7 +57,7 @@ def test_the_receipt_of_an_import_has_no_lag(logeion_broker, logeion_topic) -> N
     node = logeion_broker.details["nodes"][0]
 
     def lags() -> dict[str, int]:
-        token = tokens.read(Path(node["token_file"]))
+        token = tokens.read_token_file(Path(node["token_file"]))
         answer = http_client.request(str(node["admin"][0]), f"/api/groups?topic={topic}", 30, token=token)
         return {row["name"]: row["lag"] for row in json.loads(answer.body)["rows"]}
 

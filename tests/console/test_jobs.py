@@ -83,7 +83,7 @@ def test_each_order_needs_its_right_and_reaches_the_runner(tmp_path: Path) -> No
 
         kept, replaced = other.instance(0).pid, runner.instance(0).pid
         order("Restart", {"Host": "b"}, " --host b")
-        until(lambda: runner.instance(0).pid != replaced, WITHIN_S, runner.tail)
+        until(lambda: runner.instance(0).pid != replaced, WITHIN_S, runner.log_tail)
         order("Scale", {"Instances on each host": "2"}, " 2")
         assert runner.instance(1) and other.instance(1) and other.instance(0).pid == kept
         assert [refused("scale", instances=0), refused("scale", instances=3)] == [400, 400]

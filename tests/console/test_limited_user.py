@@ -15,7 +15,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from logeion import TopicPartition
-from logeion.schemas.framing import prefix
+from logeion.schemas.framing import encode_schema_prefix
 from tests.console.pages import click, fill, log_in, row, submit, visit, watched
 from tests.console.users import PASSWORD, WITHIN_S, Users, whole, with_users
 from tests.harness.browser import address, chromium
@@ -80,8 +80,8 @@ def test_hidden_figures_are_unknown(users: Users, page: Page) -> None:
 def test_the_form_and_its_command_publish_by_the_topics_schemas(users: Users, page: Page) -> None:
     topic, rest = users.nodes.topic(1, name="ours-avro"), users.registry()
     schema = json.dumps({"type": "record", "name": "R", "fields": [{"name": "count", "type": "long"}]})
-    key = prefix(rest.register(f"{topic}-key", '"string"')["id"]) + b"\2k"
-    value = prefix(rest.register(f"{topic}-value", schema)["id"]) + b"\x82" + b"\x80" * 7 + b"\x20"
+    key = encode_schema_prefix(rest.register(f"{topic}-key", '"string"')["id"]) + b"\2k"
+    value = encode_schema_prefix(rest.register(f"{topic}-value", schema)["id"]) + b"\x82" + b"\x80" * 7 + b"\x20"
     environment = os.environ | {
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         "LOGEION_REGISTRY": users.nodes.registry_url().replace("//", "//ana:a%20p%C3%A4ssword@"),
@@ -129,5 +129,10 @@ def test_publishing_obeys_the_rights_and_never_falls_back_to_the_text(users: Use
     finally:
         with suppress(ProcessLookupError):  # its node may have ended it
             os.kill(pid, signal.SIGCONT)
-    sent = [b'{"n": 1}', prefix(proto, [1]) + b"\x08\1", prefix(other) + b'{"n":1}', b"\xff"]
+    sent = [
+        b'{"n": 1}',
+        encode_schema_prefix(proto, [1]) + b"\x08\1",
+        encode_schema_prefix(other) + b'{"n":1}',
+        b"\xff",
+    ]
     assert [read.value for read in users.nodes.records(topic)] == sent

@@ -17,8 +17,8 @@ from logeion.console.logins import Attempts, Login, Logins
 def test_a_login_lasts_until_its_time_or_its_end() -> None:
     table = Logins()
     for token in "ab":
-        table.begin(token, Login("ada", b"", 10), 0)
-    table.end("b")
+        table.add(token, Login("ada", b"", 10), 0)
+    table.remove("b")
     assert table.find("a", 9.9) == Login("ada", b"", 10)
     assert table.find("a", 10) is table.find("b", 0) is table.find("c", 0) is None
 
@@ -27,31 +27,33 @@ def test_at_a_limit_the_user_with_the_most_logins_loses_the_oldest(monkeypatch: 
     monkeypatch.setattr(logins, "LOGINS_MAX", 22)
     table, tokens = Logins(), ["first", *(f"ada {number}" for number in range(25)), "second", "third"]
     for token in tokens:
-        table.begin(token, Login(token.split()[0], b"", 10), 0)
+        table.add(token, Login(token.split()[0], b"", 10), 0)
     assert [token for token in tokens if not table.find(token, 0)] == [f"ada {number}" for number in range(6)]
 
 
 def test_failures_of_a_user_bring_pauses_that_double_and_hold_only_at_that_address() -> None:
     attempts, now, pauses = Attempts(), 0.0, []
     for _ in range(13):
-        pauses.append(attempts.begin("here", "ada", now))
+        pauses.append(attempts.admit_or_delay("here", "ada", now))
         now += pauses[-1]
-        assert not pauses[-1] or not attempts.begin("here", "ada", now)
+        assert not pauses[-1] or not attempts.admit_or_delay("here", "ada", now)
     assert pauses == [0, 0, 0, 0, 0, 1, 2, 4, 8, 16, 32, 60, 60]
-    assert not attempts.begin("there", "ada", now) and not attempts.begin("here", "bob", now)
-    assert [attempts.begin("here", "ada", now + logins.FORGET_S) for _ in range(6)] == [0, 0, 0, 0, 0, 1]
+    assert not attempts.admit_or_delay("there", "ada", now) and not attempts.admit_or_delay("here", "bob", now)
+    assert [attempts.admit_or_delay("here", "ada", now + logins.FORGET_S) for _ in range(6)] == [0, 0, 0, 0, 0, 1]
 
 
 def test_an_address_that_guesses_at_many_users_pauses_although_it_logs_in_between() -> None:
     attempts = Attempts()
     for number in range(20):
-        assert not attempts.begin("here", "own", 0)
-        attempts.succeeded("here", "own")
-        assert not attempts.begin("here", f"user {number}", 0)
-    assert attempts.begin("here", "another", 0) == 1
-    assert not attempts.begin("here", "own", logins.FORGET_S - 1)
-    attempts.succeeded("here", "own")
-    assert [attempts.begin("here", name, logins.FORGET_S) for name in "ab"] == [0, 0], "a login renews no failure"
+        assert not attempts.admit_or_delay("here", "own", 0)
+        attempts.on_login_succeeded("here", "own")
+        assert not attempts.admit_or_delay("here", f"user {number}", 0)
+    assert attempts.admit_or_delay("here", "another", 0) == 1
+    assert not attempts.admit_or_delay("here", "own", logins.FORGET_S - 1)
+    attempts.on_login_succeeded("here", "own")
+    assert [attempts.admit_or_delay("here", name, logins.FORGET_S) for name in "ab"] == [0, 0], (
+        "a login renews no failure"
+    )
 
 
 @pytest.mark.parametrize(
@@ -71,7 +73,7 @@ def test_an_address_that_guesses_at_many_users_pauses_although_it_logs_in_betwee
     ],
 )
 def test_the_ways_of_a_password(peer: str, tls: bool, headers: dict[str, str], reason: str) -> None:
-    found = Guard(hosts=frozenset({"kafka1"})).exposure({"host": "localhost:9644", **headers}, peer, tls=tls)
+    found = Guard(hosts=frozenset({"kafka1"})).why_password_unsafe({"host": "localhost:9644", **headers}, peer, tls=tls)
     assert reason in found and bool(reason) == bool(found)
 
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from logeion.console.metrics import pieces
+from logeion.console.metrics import render_in_chunks
 from logeion.console.view import Metric
 
 
 def test_prometheus_reads_every_name_label_and_value() -> None:
     odd = 'a "quoted" \\ back\nslash'
     page = "".join(
-        pieces(
+        render_in_chunks(
             [
                 Metric("kafka_brokers", "gauge", "nodes", [({}, 3)]),
                 Metric("left_out", "gauge", "nothing", []),

@@ -46,7 +46,7 @@ def test_the_console_opens_under_each_kind_of_path(tmp_path: Path) -> None:
     ):
         proxy.node = f"http://{broker.admin}"
         wrong = proxy.client.get(f"{proxy.node}/kept/api/overview", headers={"logeion-token": "wrong"})
-        assert wrong.status_code == 401 and not probe.trouble(str(broker.data))
+        assert wrong.status_code == 401 and not probe.why_not_ready(str(broker.data))
         threading.Thread(target=proxy.serve_forever, args=(0.05,)).start()
         try:
             page = browser.new_page(http_credentials=LOGIN)
@@ -54,7 +54,7 @@ def test_the_console_opens_under_each_kind_of_path(tmp_path: Path) -> None:
             page.get_by_text("Locked").first.wait_for()
             for path in PASSED_AS:
                 address = f"http://127.0.0.1:{proxy.server_port}{path}"
-                page.goto(f"{address}#token={tokens.read(broker.data / tokens.ADMIN)}", wait_until="commit")
+                page.goto(f"{address}#token={tokens.read_token_file(broker.data / tokens.ADMIN)}", wait_until="commit")
                 page.get_by_text("Nodes running").wait_for()
                 assert page.url.startswith(f"{address}/")
         finally:

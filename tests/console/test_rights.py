@@ -21,7 +21,7 @@ from logeion.client.admin.group_lock import GroupLock
 from logeion.console.jobs import ORDERS_PREFIX, STATUS_PREFIX
 from logeion.errors import KafkaError, UnknownTopicOrPartitionError
 from logeion.schemas import parse
-from logeion.schemas.framing import prefix
+from logeion.schemas.framing import encode_schema_prefix
 from logeion.wire import apis
 from logeion.wire.mirrors import MirrorDefinition, Secrets, Source
 from tests.client.queues import keep_dead_letters
@@ -81,7 +81,9 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
             report, later_ms = b'{"host": "a", "run": "b"}', int(1000 * (time.time() + 3_000))
             producer.send(f"{STATUS_PREFIX}ours", report, b"a/b", partition=0, timestamp_ms=later_ms)
             # Only the schema of the other topic could show this record's field.
-            producer.send("ours", prefix(ids["secret"]) + parse("AVRO", record("R", "x")).encode({"x": 1}))
+            producer.send(
+                "ours", encode_schema_prefix(ids["secret"]) + parse("AVRO", record("R", "x")).encode({"x": 1})
+            )
         # The mirror never connects, because its TLS file cannot be loaded.
         standby = MirrorDefinition(name="standby", source=Source("127.0.0.1:1", "SSL"))
         users.admin.create_mirror(standby, Secrets(files={"ssl_cafile": b"secret"}))
@@ -578,7 +580,7 @@ def test_a_second_redrive_is_refused_without_doubt(users: Users) -> None:
     admin, http = users.admin, users.with_token()
 
     async def while_held() -> httpx.Response:
-        async with GroupLock(admin._core._cluster, REDRIVEN, "redrive").held():
+        async with GroupLock(admin._core._cluster, REDRIVEN, "redrive").hold():
             return await asyncio.to_thread(http.post, "/api/queue/redrive", json=ACTS["/api/queue/redrive"].body)
 
     answer = admin._run(while_held())

@@ -16,7 +16,7 @@ from playwright.sync_api import Page, expect
 
 import logeion
 from logeion.schemas import parse
-from logeion.schemas.framing import VALUE_HEADER, prefix
+from logeion.schemas.framing import VALUE_HEADER, encode_schema_prefix
 from logeion.testing.clusters import Cluster
 from tests.console.pages import MARKUP, click, row
 from tests.console.test_console import browser, page  # noqa: F401
@@ -42,10 +42,15 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         with logeion.connect(cluster.bootstrap) as client, client.producer() as producer:
             for partition in (0, 1):
                 for item in (MARKUP, "long" * 500):
-                    producer.send("orders", prefix(first["id"]) + encode({"item": item}), b"ada", partition=partition)
-            headers = [(VALUE_HEADER, prefix(first["guid"]))]
+                    producer.send(
+                        "orders",
+                        encode_schema_prefix(first["id"]) + encode({"item": item}),
+                        b"ada",
+                        partition=partition,
+                    )
+            headers = [(VALUE_HEADER, encode_schema_prefix(first["guid"]))]
             producer.send("orders", encode({"item": "by header"}), headers=headers, partition=0)
-            producer.send("orders", prefix(first["id"]) + b"\x7e", partition=0)
+            producer.send("orders", encode_schema_prefix(first["id"]) + b"\x7e", partition=0)
             producer.send("orders", bytes(8), partition=0)
         yield cluster
 
@@ -86,7 +91,7 @@ def test_a_search_goes_on_until_it_is_stopped_or_finds_something(page: Page, nod
     topic, encode = nodes.topic(1), parse("AVRO", schema()).encode
     with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
         for item in ["wanted", *["x" * 700_000] * 33]:
-            producer.send(topic, prefix(1) + encode({"item": item}))
+            producer.send(topic, encode_schema_prefix(1) + encode({"item": item}))
     page.route(re.compile("cursor="), lambda route: None)
     page.goto(f'/#/records?topic={topic}&contains="wanted"')
     expect(page.locator("main")).to_contain_text("Searching")
@@ -103,7 +108,7 @@ def test_the_rounds_and_pages_of_a_search_have_each_match_once(nodes: Cluster, o
     with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
         for number in range(60):
             item = "x" * 200_000 if number % 3 else f"tea {number}"
-            producer.send(topic, prefix(1) + encode({"item": item}), partition=number % 2)
+            producer.send(topic, encode_schema_prefix(1) + encode({"item": item}), partition=number % 2)
     query = {"topic": topic, "contains": '"tea', "order": order, "limit": 7}
     found, items = {"more": True, "cursor": ""}, []
     with httpx.Client(base_url=address(nodes), params=query, trust_env=False, timeout=60) as http:
@@ -115,7 +120,9 @@ def test_the_rounds_and_pages_of_a_search_have_each_match_once(nodes: Cluster, o
 
 def test_protobuf_without_a_path_is_the_first_message(nodes: Cluster) -> None:
     text = 'syntax = "proto3"; message Order { string item = 1; } message Other {}'
-    start = prefix(Rest(nodes.registry_url(1)).register("pathless-value", text, schemaType="PROTOBUF")["id"])
+    start = encode_schema_prefix(
+        Rest(nodes.registry_url(1)).register("pathless-value", text, schemaType="PROTOBUF")["id"]
+    )
     nodes.topic(1, name="pathless")
     with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
         producer.send("pathless", start + b"\x0a\6teapot")
@@ -134,7 +141,9 @@ def test_a_part_past_the_limit_and_a_registry_that_hangs_leave_the_bytes(nodes: 
 
     nodes.topic(4, name="large")
     with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
-        producer.send("large", prefix(1) + parse("AVRO", schema()).encode({"item": 600_000 * "a"}), partition=0)
+        producer.send(
+            "large", encode_schema_prefix(1) + parse("AVRO", schema()).encode({"item": 600_000 * "a"}), partition=0
+        )
     (listed,) = until(lambda: get("api/records?topic=large")["records"], 60, "the record")
     assert "too large" in listed["value"]["problem"]
     unsearched = get("api/records?topic=large&contains=item")

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from logeion.console.contains import has_text
-from logeion.console.search import search, shown
+from logeion.console.search import format_bytes_preview, search_records
 from logeion.console.shapes import Found, Search, Shown
 from logeion.log.reading.view import LogView
 from logeion.wire.records import Record, build_batch
@@ -27,7 +27,7 @@ def pages(data: bytes, wanted: Search) -> list[Found]:
         Path(folder, f"{0:020}.log").write_bytes(data)
         batch_at = partial(view.slice, max_bytes=0, end_segment=0, end_position=len(data))
         while wanted.low < wanted.high:
-            found.append(search(batch_at, lambda batch, header: "", wanted))
+            found.append(search_records(batch_at, lambda batch, header: "", wanted))
             assert found[-1].high - found[-1].low < wanted.high - wanted.low
             wanted = replace(wanted, low=found[-1].low, high=found[-1].high)
     return found
@@ -76,8 +76,8 @@ def test_a_damaged_batch_and_a_huge_one_are_named_and_passed() -> None:
 
 
 def test_text_that_is_cut_inside_a_character_stays_text() -> None:
-    assert shown("aä".encode(), 2) == Shown("a", 3, False, True)
-    assert shown(b"a\xc3", 2) == Shown("61 c3", 2, True, False)
+    assert format_bytes_preview("aä".encode(), 2) == Shown("a", 3, False, True)
+    assert format_bytes_preview(b"a\xc3", 2) == Shown("61 c3", 2, True, False)
 
 
 @given(st.text(), st.text(min_size=1), st.booleans())

@@ -47,18 +47,20 @@ def test_each_token_opens_only_its_part(tmp_path: Path) -> None:
             assert {path for _, path in routes} - refused() == public
             login = http.post("/api/login", json={"user": "bob", "password": PASSWORDS["bob"]}).json()["token"]
             assert http.get("/api/records?topic=salaries", headers={"logeion-token": login}).status_code == 403
-            http.headers["authorization"] = f"Bearer {tokens.read(Path(node['token_file']).with_name(tokens.READ))}"
+            http.headers["authorization"] = (
+                f"Bearer {tokens.read_token_file(Path(node['token_file']).with_name(tokens.READ))}"
+            )
             assert refused() >= {"/api/records", "/api/record", "/api/actor/log", "/api/actor/trace"}
             assert not refused() & {"/metrics", "/metrics/cluster", "/api/overview", "/api/groups", "/api/events"}
             assert http.post("/api/chaos", json={"verb": "heal"}).status_code == 401
             assert http.post("/api/node", json={"node": 1, "restart": False}).status_code == 401
-            http.headers["authorization"] = f"Bearer {tokens.read(Path(node['token_file']))}"
+            http.headers["authorization"] = f"Bearer {tokens.read_token_file(Path(node['token_file']))}"
             assert http.get("/api/records?topic=salaries").json()["records"][0]["value"]["text"] == "a secret"
 
 
 def test_the_commands_trust_https_as_their_profile_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     files, profile = Secrets(tmp_path), tmp_path / "client.properties"
-    files.authority.issue("elsewhere", hosts=["127.0.0.2"])
+    files.authority.issue_certificate("elsewhere", hosts=["127.0.0.2"])
     (tmp_path / "node.toml").write_text(f"[http]\n{files.pair('elsewhere')}")
     trust = "ssl.truststore.certificates=" + files.authority.cert_file.read_text().replace("\n", " ")
     with running_broker(tmp_path / "broker", "--config", str(tmp_path / "node.toml")) as broker:

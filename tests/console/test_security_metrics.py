@@ -86,7 +86,7 @@ def test_the_alerts_fire_for_what_needs_an_operator_and_for_nothing_else(tmp_pat
     }
     given = [{"series": name, "values": values} for name, values in series.items()]
     test = {"interval": "1m", "input_series": given, "promql_expr_test": [check]}
-    (tmp_path / "rules.yml").write_text(prometheus.rules())
+    (tmp_path / "rules.yml").write_text(prometheus.render_alert_rules())
     (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [test]}))
     promtool = require_tool("promtool", "apt-get install prometheus")
     subprocess.run([promtool, "test", "rules", "test.yml"], cwd=tmp_path, check=True)

@@ -12,7 +12,7 @@ from logeion.console import time_slices
 def test_many_requests_do_one_piece_of_work_in_a_turn() -> None:
     async def most_in_a_turn() -> int:
         made, most = list[int](), 0
-        requests = asyncio.gather(*(time_slices.mapped(made.append, range(1000)) for _ in range(50)))
+        requests = asyncio.gather(*(time_slices.map_in_time_slices(made.append, range(1000)) for _ in range(50)))
         while not requests.done():
             made.clear()
             await asyncio.sleep(0)

@@ -77,7 +77,7 @@ class Users:
     def ask(self, user: str, key: int, version: int, request: apis.Struct) -> Any:
         """The Kafka port's answer to one request of this user."""
         with SecuredClient(self.listener(1)) as wire:
-            assert not wire.log_in("PLAIN", sasl.plain_client(user, PASSWORD)).error_code
+            assert not wire.log_in("PLAIN", sasl.plain_client_exchange(user, PASSWORD)).error_code
             return wire.ask(key, version, request)
 
 
@@ -85,7 +85,7 @@ class Users:
 def with_users(folder: Path, nodes: int = 2, settings: dict[str, str] | None = None) -> Iterator[Users]:
     """The nodes have TLS between them. The user ``root`` is a super user."""
     authority = Authority(folder / "certs")
-    cert_file, key_file = authority.issue("node", hosts=LOOPBACK)
+    cert_file, key_file = authority.issue_certificate("node", hosts=LOOPBACK)
     secured = {
         "listeners.more": json.dumps([{"protocol": "SASL_PLAINTEXT", "port": 0, "bind": ["127.0.0.1"]}]),
         "sasl.mechanisms": "PLAIN",

@@ -169,17 +169,17 @@ def test_a_restored_cluster_is_noticed_although_it_has_grown_past_the_stored_off
 
 def test_conflicts_make_members_take_turns_and_then_shrink_their_batches():
     def size_after_conflict(now):
-        pace.failed(now, is_conflict=True)
+        pace.on_batch_failed(now, is_conflict=True)
         for _ in range(10):
-            pace.applied(now)
+            pace.on_batch_committed(now)
         return pace.size
 
     pace = Pace(100)
-    assert not pace.takes_turns(0)
+    assert not pace.must_run_exclusively(0)
     assert [size_after_conflict(0) for _ in range(4)] == [100, 10, 1, 1]
-    assert pace.takes_turns(TURNS_MIN_S - 1) and not pace.takes_turns(TURNS_MIN_S)
-    assert size_after_conflict(TURNS_MIN_S) == 100 and pace.takes_turns(4 * TURNS_MIN_S)
-    assert size_after_conflict(1000) == 100 and not pace.takes_turns(1000 + TURNS_MIN_S)
+    assert pace.must_run_exclusively(TURNS_MIN_S - 1) and not pace.must_run_exclusively(TURNS_MIN_S)
+    assert size_after_conflict(TURNS_MIN_S) == 100 and pace.must_run_exclusively(4 * TURNS_MIN_S)
+    assert size_after_conflict(1000) == 100 and not pace.must_run_exclusively(1000 + TURNS_MIN_S)
 
 
 @on_servers

@@ -57,7 +57,7 @@ def test_until_the_end_counts_from_the_stored_offset_and_not_from_the_groups(db,
 
 def publish_and_die(db, client, monkeypatch):
     with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
-        patch.setattr(sql.Sql, "delete", lambda *_: 1 / 0)
+        patch.setattr(sql.Sql, "delete_by_event_ids", lambda *_: 1 / 0)
         run_relay(client, db, until="end")
 
 
@@ -108,7 +108,7 @@ def test_records_with_headers_copied_from_another_topic_are_all_applied(db, cons
 
 @on_all_at_release
 def test_a_member_that_has_lost_its_partition_applies_nothing_twice(db, consume, send, monkeypatch):
-    original, frozen, awake = consumer.Member._apply, threading.Event(), threading.Event()
+    original, frozen, awake = consumer.Member._apply_in_transaction, threading.Event(), threading.Event()
 
     def freeze(member, sql, records, ends):
         if records and not frozen.is_set():
@@ -116,7 +116,7 @@ def test_a_member_that_has_lost_its_partition_applies_nothing_twice(db, consume,
             awake.wait(60)
         return original(member, sql, records, ends)
 
-    monkeypatch.setattr(consumer.Member, "_apply", freeze)
+    monkeypatch.setattr(consumer.Member, "_apply_in_transaction", freeze)
     send("1", "2")
     first = consume(max_poll_interval_ms=500, heartbeat_interval_ms=100)
     assert frozen.wait(60)

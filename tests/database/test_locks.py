@@ -15,7 +15,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scop
 
 from docs.examples.likes_database import run
 from logeion.client.database import locks
-from logeion.client.database.sql import digest
+from logeion.client.database.sql import hash_parts
 from logeion.database import create_tables, run_relay, save_event
 from tests.database.conftest import on, on_servers
 from tests.database.test_outbox import published, save
@@ -30,7 +30,7 @@ RELEASE = "302745f6"
 def keys_of_one_shared_lock(topic):
     seen = {}
     for key in map(str, itertools.count()):
-        if (other := seen.setdefault(int(digest(topic, key.encode()), 16) % locks.SHARED, key)) != key:
+        if (other := seen.setdefault(int(hash_parts(topic, key.encode()), 16) % locks.SHARED, key)) != key:
             return other.encode(), key.encode()
 
 
@@ -199,7 +199,7 @@ def test_the_manuals_step_waits_for_open_saves_and_gives_each_key_its_lock(db, k
     for _ in range(12):  # psycopg prepares the statement, and the server keeps its plan
         first.commit()
         save_event(first, "likes", b"", key)
-    assert db.ask(f"SELECT id FROM {locks.TABLE}") == [(int(digest("likes", key), 16) % 65_536,)]
+    assert db.ask(f"SELECT id FROM {locks.TABLE}") == [(int(hash_parts("likes", key), 16) % 65_536,)]
     with waiting(db, "ALTER", db.ask, widening(kind)):
         save_event(first, "likes", b"", key)
         first.commit()

@@ -116,7 +116,7 @@ def test_of_two_relays_one_publishes_and_the_other_follows_it(db, background, lo
 
 
 @on_all_at_release
-@pytest.mark.parametrize("where", ["send", "delete"])
+@pytest.mark.parametrize("where", ["send", "delete_by_event_ids"])
 def test_a_frozen_relay_publishes_nothing_old_when_it_wakes_up(
     db, background, logeion_broker, logeion_client, logeion_topic, monkeypatch, where
 ):

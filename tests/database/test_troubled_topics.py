@@ -46,10 +46,10 @@ def test_keys_go_where_a_new_producer_puts_them_after_a_topic_has_grown_or_shrun
 def test_a_topic_that_shrinks_during_a_batch_fails_only_that_batch(
     db, background, logeion_client, logeion_topic, monkeypatch
 ):
-    topic, original = logeion_topic(partitions=3), publisher.Publisher._send
+    topic, original = logeion_topic(partitions=3), publisher.Publisher._send_event
 
     def shrink_first(*arguments):
-        monkeypatch.setattr(publisher.Publisher, "_send", original)
+        monkeypatch.setattr(publisher.Publisher, "_send_event", original)
         logeion_client.admin.delete_topic(topic)
         logeion_client.admin.create_topic(topic, partitions=1)
         original(*arguments)
@@ -57,7 +57,7 @@ def test_a_topic_that_shrinks_during_a_batch_fails_only_that_batch(
     save(db, topic, *EVENTS)
     background(run_relay, db)
     until(lambda: not left(db, topic), 60)
-    monkeypatch.setattr(publisher.Publisher, "_send", shrink_first)
+    monkeypatch.setattr(publisher.Publisher, "_send_event", shrink_first)
     save(db, topic, *EVENTS)
     until(lambda: not left(db, topic), 60)
     assert committed(logeion_client, topic) == EVENTS
@@ -86,14 +86,14 @@ def test_refused_events_are_not_all_tried_before_another_topic(db, background, t
 
 
 def test_a_topic_whose_batches_fail_without_a_refusal_stops_no_other(db, background, topic, logeion_topic, monkeypatch):
-    failing, original = logeion_topic(), publisher.Publisher._send
+    failing, original = logeion_topic(), publisher.Publisher._send_event
 
     def send(self, event, content, *arguments):
         if content[0] == b"bad":
             raise logeion.errors.UnknownServerError("the broker cannot store it")
         original(self, event, content, *arguments)
 
-    monkeypatch.setattr(publisher.Publisher, "_send", send)
+    monkeypatch.setattr(publisher.Publisher, "_send_event", send)
     save(db, failing, "good:1", "bad:1")
     save(db, topic, "a:1")
     background(run_relay, db)

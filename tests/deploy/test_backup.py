@@ -181,7 +181,7 @@ def test_a_back_up_warns_if_it_finds_no_moment_without_a_commit(case: Case, monk
             producer.commit_transaction()
 
     monkeypatch.setattr(cut, "SEARCH_S", 0)
-    after_first(monkeypatch, cut, "_committing", commit)
+    after_first(monkeypatch, cut, "_committing_producer_ids", commit)
     assert "commits never paused" in case.save()
     assert "commits never paused" in case.restore()
 
@@ -189,8 +189,10 @@ def test_a_back_up_warns_if_it_finds_no_moment_without_a_commit(case: Case, monk
 @pytest.mark.anyio
 async def test_the_search_for_safe_ends_goes_on_after_a_commit_or_retention(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cut, "SEARCH_S", 3600)
-    monkeypatch.setattr(cut, "_attempt", AsyncMock(side_effect=[({}, False), OffsetOutOfRangeError(""), ({}, True)]))
-    assert await cut.find(AsyncMock()) == ({}, True)
+    monkeypatch.setattr(
+        cut, "_try_find_ends", AsyncMock(side_effect=[({}, False), OffsetOutOfRangeError(""), ({}, True)])
+    )
+    assert await cut.find_consistent_ends(AsyncMock()) == ({}, True)
 
 
 def test_a_key_that_is_compacted_during_the_back_up_is_kept(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -206,7 +208,7 @@ def test_a_key_that_is_compacted_during_the_back_up_is_kept(case: Case, monkeypa
                 return
             time.sleep(1)
 
-    after_first(monkeypatch, cut, "find", overwrite)
+    after_first(monkeypatch, cut, "find_consistent_ends", overwrite)
     case.save()
     case.restore()
     assert case.restored() == [None, b"new"]
@@ -214,7 +216,7 @@ def test_a_key_that_is_compacted_during_the_back_up_is_kept(case: Case, monkeypa
 
 def test_retention_may_overtake_a_back_up(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     case.send(b"0", b"1", b"2")
-    after_first(monkeypatch, cut, "find", lambda: case.admin.delete_records(case.name, 0, 2))
+    after_first(monkeypatch, cut, "find_consistent_ends", lambda: case.admin.delete_records(case.name, 0, 2))
     case.save()
     case.restore()
     assert case.restored() == [b"2"]
@@ -235,11 +237,11 @@ def test_every_damage_is_refused_before_anything_changes(case: Case) -> None:
             if path.suffix == ".log":
                 path.write_bytes(good[:at])
                 with pytest.raises(CliError):
-                    list(archive.batches(path, len(good)))
+                    list(archive.read_batches(path, len(good)))
         path.unlink()
         assert ("unfinished" if path.name == archive.SEAL else path.name) in case.restore(code=1)
         path.write_bytes(good)
-    archive.finish(case.folder, replace(archive.read_manifest(case.folder), format=2))
+    archive.write_manifest(case.folder, replace(archive.read_manifest(case.folder), format=2))
     assert "has format 2" in case.restore(code=1)
     assert case.untouched()
 
@@ -264,7 +266,7 @@ def test_a_back_up_during_a_reassignment_saves_the_replicas_of_the_target(tmp_pa
         leader = nodes.leader(name)
         address, target = nodes.address(leader), leader % 3 + 1
         nodes.kill(target)
-        run_client(address, 60, lambda to: Operations(to).reassign({TopicPartition(name, 0): [target]}))
+        run_client(address, 60, lambda to: Operations(to).reassign_partitions({TopicPartition(name, 0): [target]}))
         with connect(address) as client:
             until(lambda: len(client.admin.topic(name).partitions[0].replicas) == 2, 30)
             until(lambda: target not in client.admin.cluster().brokers, 30)
@@ -305,7 +307,7 @@ def test_a_restore_that_cannot_succeed_changes_nothing(case: Case) -> None:
     assert "soon" in case.restore("-c", "retention.ms=soon", code=1)
     assert "no topic other" in case.restore("other", code=3)
     short = archive.Shared([archive.SavedSettings(4, "", {"log.retention.ms": "1"})])
-    archive.finish(case.folder, replace(archive.read_manifest(case.folder), shared=short))
+    archive.write_manifest(case.folder, replace(archive.read_manifest(case.folder), shared=short))
     whole = ("backup", "restore", case.folder, "--skip", "existing", "-b", case.bootstrap)
     assert "would change existing topics" in run(*whole, code=1)
     assert "would restore 1 topic" in case.restore("--dry-run")
@@ -330,7 +332,9 @@ def test_a_lost_answer_doubles_nothing_and_a_foreign_record_is_noticed(
     case.restore()
     assert case.restored() == [b"a"]
     case.copy += "2"
-    after_first(monkeypatch, restore, "new_producer", lambda: case.producer.send(case.copy, b"x", partition=0).result())
+    after_first(
+        monkeypatch, restore, "init_producer_id", lambda: case.producer.send(case.copy, b"x", partition=0).result()
+    )
     said = case.restore(code=1)
     assert "is unfinished" in said and "other producers" in said
     assert "an earlier restore" in case.restore("--skip", "existing", code=1)
@@ -424,7 +428,7 @@ def test_a_mirrors_settings_in_the_back_up_of_an_older_release_are_left_out(case
     case.save()
     manifest = archive.read_manifest(case.folder)
     manifest.topics[0].settings.update({MARK: RESTORE, SOURCE_ID: manifest.topics[0].topic_id})
-    archive.finish(case.folder, manifest)
+    archive.write_manifest(case.folder, manifest)
     case.restore()
     until(lambda: case.admin.topic_configs(case.copy) == case.admin.topic_configs(case.name), 10)
 

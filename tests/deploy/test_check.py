@@ -28,7 +28,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     """Node 1 is the voter, and runs. Node 2 has never started."""
     folder = tmp_path_factory.mktemp("check")
     made = Served(folder, "ab")
-    cert, key = Authority(folder).issue("expired", hosts=LOOPBACK, days=-1)
+    cert, key = Authority(folder).issue_certificate("expired", hosts=LOOPBACK, days=-1)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("LOGEION_HTTP__CERT_FILE", str(cert))
         patch.setenv("LOGEION_HTTP__KEY_FILE", str(key))
@@ -41,7 +41,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
 def check(cluster: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
     """Checks a node's settings, in which the first match of ``old`` is replaced."""
     # The real function would freeze the objects of the test's own process.
-    monkeypatch.setattr(command, "preload", lambda config: None)
+    monkeypatch.setattr(command, "preload_actor_modules", lambda config: None)
 
     def checked(node: int, old: str = "", new: str = "", *flags: object, code: int = 1) -> str:
         text = re.sub(old, new, (cluster.folder / f"node-{node}.toml").read_text(), count=1)
@@ -83,7 +83,7 @@ def test_what_the_running_voter_would_refuse_is_refused(check: Check, tmp_path: 
     (tmp_path / "secret").write_text("another secret of enough bytes")
     assert "is the secret the same" in check(2, "secret_file.*", f'secret_file = "{tmp_path}/secret"')
     assert "generation" in check(2, r"\Z", "generation = 1")
-    Authority(tmp_path).issue("node", hosts=LOOPBACK)
+    Authority(tmp_path).issue_certificate("node", hosts=LOOPBACK)
     assert "TLS failed" in check(2, r"\Z", TLS.format(tmp_path))
     assert "warning" not in check(2, r"\Z", TLS.format(tmp_path) + "tls_optional = true", code=0)
 
@@ -100,17 +100,17 @@ def test_a_voter_without_a_valid_address_of_its_own_is_refused(check: Check) -> 
 def test_an_expired_certificate_fails_the_check_and_is_logged_at_a_start(
     cluster: Served, check: Check, tmp_path: Path
 ) -> None:
-    Authority(tmp_path).issue("node", hosts=LOOPBACK, days=-1)
+    Authority(tmp_path).issue_certificate("node", hosts=LOOPBACK, days=-1)
     assert "has expired" in check(1, r"\Z", TLS.format(tmp_path))
     assert re.search("WARNING.*http.cert_file.*has expired", (cluster.folder / "log-1").read_text())
 
 
 def test_the_health_check_of_a_container_finds_https_at_any_port(cluster: Served, tmp_path: Path) -> None:
-    assert probe.trouble(str(cluster.folder / "data-1")) == probe.trouble(str(cluster.folder)) == ""
-    assert "no node" in probe.trouble(str(tmp_path))
-    assert "does not answer" in probe.trouble(str(tmp_path), f"http://{cluster.listener(2)}")
+    assert probe.why_not_ready(str(cluster.folder / "data-1")) == probe.why_not_ready(str(cluster.folder)) == ""
+    assert "no node" in probe.why_not_ready(str(tmp_path))
+    assert "does not answer" in probe.why_not_ready(str(tmp_path), f"http://{cluster.listener(2)}")
 
 
 def test_joining_a_secured_cluster_asks_for_a_profile(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    Joining([]).begin(tmp_path, {"endpoints": {"INSIDE": {"protocol": "SASL_SSL"}}})
+    Joining([]).start_rebalance_once(tmp_path, {"endpoints": {"INSIDE": {"protocol": "SASL_SSL"}}})
     assert "--join needs --profile" in capsys.readouterr().err

@@ -37,7 +37,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
 def check(cluster: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
     """Checks a node's settings as on another host: with other ports, and with its data in ``tmp_path``."""
     # The real function would freeze the objects of the test's own process.
-    monkeypatch.setattr(command, "preload", lambda config: None)
+    monkeypatch.setattr(command, "preload_actor_modules", lambda config: None)
 
     def checked(node: int, as_id: int = 0, *, code: int = 1) -> str:
         ports = iter(free_ports(2))
@@ -51,7 +51,7 @@ def check(cluster: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> C
 
 def give_data(folder: Path, cluster_id: str) -> None:
     (folder / identity.NAME).write_text(
-        identity.text(identity.Identity(node=3, directory_id="a", cluster_id=cluster_id))
+        identity.format_properties(identity.Identity(node=3, directory_id="a", cluster_id=cluster_id))
     )
 
 

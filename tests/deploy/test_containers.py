@@ -17,9 +17,9 @@ from hypothesis import strategies as st
 from logeion.actors.lanes.cluster_port import load_secret
 from logeion.actors.settings.config import WORKER_BYTES, Config
 from logeion.actors.settings.sections import ClusterSection, NodeSection
-from logeion.actors.tree.claim import StartError, check_usable, claim, erase
+from logeion.actors.tree.claim import StartError, check_usable, erase_data, lock_data_directory
 from logeion.cli.backups import archive
-from logeion.host.cgroups import limits
+from logeion.host.cgroups import read_cpu_memory_limits
 from logeion.wire.errors import ConfigError
 from tests.harness.tools import require_root
 
@@ -48,20 +48,23 @@ def test_the_tightest_limit_of_a_group_and_its_parents_counts(
         (tmp_path / "c g" / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / "c g" / name).write_text(text + "\n")
     kind = "cgroup2 cgroup2 rw" if member.startswith("0") else "cgroup cgroup rw,cpu,memory"
-    assert limits(f"{member}\n", f"37 36 0:33 {root} {tmp_path}/c\\040g ro shared:4 - {kind}\n") == expected
+    assert (
+        read_cpu_memory_limits(f"{member}\n", f"37 36 0:33 {root} {tmp_path}/c\\040g ro shared:4 - {kind}\n")
+        == expected
+    )
 
 
 @given(st.text(), st.text())
 def test_any_name_of_a_group_is_read(group: str, root: str) -> None:
-    assert limits(f"0::/{group}", f"1 1 0:1 /{root} /dev/null rw - cgroup2 none rw") == (None, None)
+    assert read_cpu_memory_limits(f"0::/{group}", f"1 1 0:1 /{root} /dev/null rw - cgroup2 none rw") == (None, None)
 
 
 def test_workers_follow_the_allowed_cores_and_memory() -> None:
     code = "from logeion.host.linux import allowance; print(allowance()[0])"
     core = str(min(os.sched_getaffinity(0)))
     assert subprocess.check_output(["taskset", "-c", core, sys.executable, "-c", code]) == b"1\n"
-    assert [Config().workers(64, memory) for memory in (None, 2**50, 4 * WORKER_BYTES, 1)] == [63, 63, 4, 1]
-    assert Config(node=NodeSection(workers=8)).workers(1, 1) == 8
+    assert [Config().max_workers(64, memory) for memory in (None, 2**50, 4 * WORKER_BYTES, 1)] == [63, 63, 4, 1]
+    assert Config(node=NodeSection(workers=8)).max_workers(1, 1) == 8
 
 
 @pytest.fixture
@@ -89,9 +92,9 @@ def as_user(user: int = USER, group: int = GROUP) -> Iterator[None]:
 
 def test_a_volume_is_erased_without_its_own_folder_and_passes_to_another_user_of_its_group(volume: Path) -> None:
     with as_user():
-        claim(volume, fresh=True).release()
+        lock_data_directory(volume, fresh=True).release()
         (volume / "orders-0").mkdir()
-        erase(volume)
+        erase_data(volume)
     assert (volume / "lost+found").exists() and not (volume / "orders-0").exists()
     with as_user(USER + 1), pytest.raises(StartError) as refused:
         check_usable(volume)
@@ -99,16 +102,16 @@ def test_a_volume_is_erased_without_its_own_folder_and_passes_to_another_user_of
     subprocess.run(["chmod", "-R", "g+rwX", volume], check=True)
     with as_user(USER + 1):
         assert not check_usable(volume)
-        claim(volume, fresh=False).release()
+        lock_data_directory(volume, fresh=False).release()
     # The other user has left an empty, private run/.
     with as_user():
-        claim(volume, fresh=False).release()
+        lock_data_directory(volume, fresh=False).release()
 
 
 def test_a_back_up_in_a_volume_of_root_is_private(volume: Path) -> None:
     with as_user():
-        archive.begin(volume)
-        archive.finish(volume, {})
+        archive.create_backup_folder(volume)
+        archive.write_manifest(volume, {})
     assert [entry.stat().st_mode & 0o077 for entry in volume.iterdir()] == [0] * 4
 
 

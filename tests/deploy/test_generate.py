@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from logeion.actors.settings.addresses import advertised
+from logeion.actors.settings.addresses import advertised_host_port
 from logeion.actors.settings.loading import load
 from logeion.cli.kit import profiles
 from tests.harness.in_process import run
@@ -21,7 +21,7 @@ def test_each_host_gets_valid_settings_and_the_secret_is_never_replaced(kind: st
     for node, host in enumerate(hosts, 1):
         config = load(tmp_path / f"node-{node}.toml").config
         assert (config.node.id, config.cluster_address(), list(config.voters())) == (node, (host, 9645), [1, 2, 3])
-        assert host in advertised(config.listeners) and not config.registry.on
+        assert host in advertised_host_port(config.listeners) and not config.registry.on
     assert (tmp_path / (".env" if kind == "compose" else "cluster.secret")).stat().st_mode & 0o077 == 0
     assert "exists" in run("generate", kind, *hosts, "--out", tmp_path, code=1)
 

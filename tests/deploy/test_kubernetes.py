@@ -11,11 +11,11 @@ import pytest
 import yaml
 from cryptography import x509
 
-from logeion.actors.node.http.access import open_guard, shared_token
-from logeion.actors.settings.addresses import advertised
+from logeion.actors.node.http.access import configured_admin_token, open_guard
+from logeion.actors.settings.addresses import advertised_host_port
 from logeion.actors.settings.loading import load
 from logeion.actors.tree.options import check_cluster
-from logeion.actors.tree.secured import check_listeners, doubts
+from logeion.actors.tree.secured import check_listeners, security_warnings
 from logeion.cli.kit import profiles
 from tests.deploy.pod_environment import INDEX, ZONE, environment
 from tests.harness.in_process import run
@@ -52,17 +52,17 @@ def test_each_pod_and_a_later_one_have_valid_settings(
         config = load(out / "node.toml", environment(pod)).config
         check_listeners(config)
         check_cluster(config)
-        assert not list(doubts(config))
+        assert not list(security_warnings(config))
         assert bool(config.sasl.max_reauth_ms) == ("--secure" in flags)
-        assert (config.node.id, config.cluster_address(), config.workers(64)) == (node, (host, 9645), 1)
+        assert (config.node.id, config.cluster_address(), config.max_workers(64)) == (node, (host, 9645), 1)
         assert config.voters() == {voter: (hosts[voter], 9645) for voter in list(hosts)[:-1]}
         assert config.node.rack == ("2" if node > 1 else None)
         assert config.topics.configs["min.insync.replicas"] == str(min(2, spec["replicas"]))
         ports = {port["name"]: port["containerPort"] for port in pod["spec"]["containers"][0]["ports"]}
-        assert advertised(config.listeners) == f"{host}:{ports['kafka']}"
+        assert advertised_host_port(config.listeners) == f"{host}:{ports['kafka']}"
         assert (config.http.bind, config.http.port) == (["0.0.0.0"], ports["admin"])
         assert config.registry.port == ports.get("registry")
-        assert profiles.load("./client.properties").admin_token == shared_token(config)
+        assert profiles.load("./client.properties").admin_token == configured_admin_token(config)
         for endpoint in yaml.safe_load((out / "podmonitor.yaml").read_text())["spec"]["podMetricsEndpoints"]:
             assert ports[endpoint["port"]] == config.http.port
             if config.http.private:

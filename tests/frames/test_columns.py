@@ -17,8 +17,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from logeion.client.frames import kinds
-from logeion.client.frames.cells import converter
-from logeion.client.frames.kinds import Kind, Path, collection, lost_column, merged
+from logeion.client.frames.cells import build_cell_converter
+from logeion.client.frames.kinds import Kind, Path, collection_kind, find_incompatible_column, merge_kinds
 from logeion.client.frames.of_schemas import kind_of_schema
 from logeion.client.frames.of_types import kind_of_type
 from logeion.schemas import PayloadError, SchemaLimitError, parse
@@ -117,7 +117,7 @@ class Loose(TypedDict):
 )
 def test_a_type_gives_its_columns(hint: Any, columns: Any, value: Any, cell: Any) -> None:
     kind = kind_of_type(hint, Path())
-    assert (shown(kind), converter(kind)(value)) == (columns, cell)
+    assert (shown(kind), build_cell_converter(kind)(value)) == (columns, cell)
 
 
 @pytest.mark.parametrize(
@@ -136,16 +136,16 @@ def test_a_type_gives_its_columns(hint: Any, columns: Any, value: Any, cell: Any
         (kinds.MOMENT, 2**62),
         (kinds.TIME, time(tzinfo=UTC)),
         (kinds.DURATION, timedelta.max),
-        (kinds.decimal(5, 2), Decimal("0.001")),
-        (kinds.decimal(5, 2), Decimal(1000)),
-        (kinds.decimal(5, 2), Decimal("NaN")),
-        (collection("list", kinds.TEXT), "abc"),
+        (kinds.decimal_kind(5, 2), Decimal("0.001")),
+        (kinds.decimal_kind(5, 2), Decimal(1000)),
+        (kinds.decimal_kind(5, 2), Decimal("NaN")),
+        (collection_kind("list", kinds.TEXT), "abc"),
         (Kind("struct", {"count": kinds.INT}), []),
     ],
 )
 def test_a_value_that_arrow_would_change_or_refuse_fails_with_its_field(kind: Kind, value: Any) -> None:
     with pytest.raises(PayloadError, match=r"^field outer\.inner: .* does not fit a column of"):
-        converter(Kind("struct", {"outer": Kind("struct", {"inner": kind})}))({"outer": {"inner": value}})
+        build_cell_converter(Kind("struct", {"outer": Kind("struct", {"inner": kind})}))({"outer": {"inner": value}})
 
 
 @pytest.mark.parametrize(
@@ -182,9 +182,9 @@ def test_a_small_schema_with_millions_of_columns_is_refused() -> None:
 
 SCALARS = [kinds.NULL, kinds.INT, kinds.FLOAT, kinds.TEXT, kinds.DATE, kinds.MOMENT, kinds.JSON]
 KINDS = st.recursive(
-    st.sampled_from([*SCALARS, kinds.decimal(38, 0), kinds.decimal(9, 2), kinds.decimal(9, 4)]),
+    st.sampled_from([*SCALARS, kinds.decimal_kind(38, 0), kinds.decimal_kind(9, 2), kinds.decimal_kind(9, 4)]),
     lambda inner: (
-        inner.map(lambda item: collection("list", item))
+        inner.map(lambda item: collection_kind("list", item))
         | st.dictionaries(st.sampled_from("ab"), inner).map(lambda parts: Kind("struct", parts))
     ),
     max_leaves=3,
@@ -194,9 +194,11 @@ KINDS = st.recursive(
 @settings(max_examples=60)
 @given(st.lists(KINDS, max_size=4))
 def test_the_merged_columns_hold_each_version(versions: list[Kind]) -> None:
-    columns = merged(versions)
-    assert [lost_column(merged([columns, version]), columns) for version in versions] == [None] * len(versions)
+    columns = merge_kinds(versions)
+    assert [find_incompatible_column(merge_kinds([columns, version]), columns) for version in versions] == [None] * len(
+        versions
+    )
 
 
 def test_a_large_double_that_javascript_writes_as_an_integer_is_a_float():
-    assert converter(kinds.FLOAT)(123456789012345680000) == 1.2345678901234568e20
+    assert build_cell_converter(kinds.FLOAT)(123456789012345680000) == 1.2345678901234568e20

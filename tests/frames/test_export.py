@@ -236,7 +236,7 @@ def test_a_person_sees_the_progress(
     client: logeion.Client, name: str, export: Export, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     publish(client, name, b"a", b"b")
-    monkeypatch.setattr(progress, "person_at_stderr", lambda: True)
+    monkeypatch.setattr(progress, "stderr_is_terminal", lambda: True)
     monkeypatch.setattr(progress, "SHOWN_AFTER_S", 0)
     monkeypatch.setenv("FORCE_COLOR", "1")
     monkeypatch.setenv("TERM", "xterm")

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from logeion.cli.exports.folder import PLAN, Folder, Plan, name_of
+from logeion.cli.exports.folder import PLAN, Folder, Plan, span_file_name
 from logeion.cli.kit.common import CliError
 from logeion.client.frames.kinds import FLOAT, INT, Kind
 from logeion.client.frames.source import Span
@@ -19,14 +19,14 @@ SPANS = [Span(0, 10, 100), Span(1, 0, 0)]
 
 def begin(path: Path, plan: Plan = FIRST, spans: list[Span] = SPANS) -> list[Span]:
     folder = Folder(path)
-    with folder.locked():
-        return folder.begin(plan, spans, lambda: "")
+    with folder.hold_lock():
+        return folder.begin_export(plan, spans, lambda: "")
 
 
 def test_a_run_writes_the_offsets_that_no_file_has(tmp_path: Path) -> None:
     assert begin(tmp_path) == [Span(0, 10, 100)]
     for span in (Span(0, 10, 20), Span(0, 50, 100)):
-        (tmp_path / name_of(span)).touch()
+        (tmp_path / span_file_name(span)).touch()
     # Retention has moved all starts. The run must still ask for the older offsets, and find them gone.
     later = [Span(0, 110, 120), Span(1, 3, 5), Span(2, 4, 6)]
     missing = begin(tmp_path, replace(FIRST, starts=[110, 3, 4]), later)
@@ -46,7 +46,7 @@ def test_a_run_writes_the_offsets_that_no_file_has(tmp_path: Path) -> None:
 def test_a_run_that_would_write_other_rows_is_refused(tmp_path: Path, change: dict[str, Any], reason: str) -> None:
     begin(tmp_path, replace(FIRST, **change))
     begin(tmp_path)  # a run without a file binds nothing
-    (tmp_path / name_of(Span(0, 10, 20))).touch()
+    (tmp_path / span_file_name(Span(0, 10, 20))).touch()
     with pytest.raises(CliError, match=reason):
         begin(tmp_path, replace(FIRST, **change))
     assert begin(tmp_path) == [Span(0, 20, 100)]
@@ -62,10 +62,10 @@ def test_a_folder_that_lacks_skipped_records_never_looks_whole(tmp_path: Path, l
     for undecoded in (0, 1):
         begin(tmp_path, replace(FIRST, skipping=later))  # so far no record was left out
         folder = Folder(tmp_path)
-        with folder.locked():
-            (span,) = folder.begin(replace(FIRST, skipping=["a"]), SPANS, lambda: "")
+        with folder.hold_lock():
+            (span,) = folder.begin_export(replace(FIRST, skipping=["a"]), SPANS, lambda: "")
             folder.unfinished.touch()
-            folder.finish(Span(0, span.start, span.start + 1), undecoded)
+            folder.commit_file(Span(0, span.start, span.start + 1), undecoded)
     with pytest.raises(CliError, match="has left out records"):
         begin(tmp_path, replace(FIRST, skipping=later))
 
@@ -81,7 +81,7 @@ def test_a_folder_that_lacks_skipped_records_never_looks_whole(tmp_path: Path, l
 def test_files_that_do_not_fit_the_log_are_refused(tmp_path: Path, files: list[Span], reason: str) -> None:
     begin(tmp_path)
     for span in files:
-        (tmp_path / name_of(span)).touch()
+        (tmp_path / span_file_name(span)).touch()
     with pytest.raises(CliError, match=reason):
         begin(tmp_path)
 
@@ -95,7 +95,7 @@ def test_a_foreign_folder_a_damaged_plan_and_a_second_writer_are_refused(tmp_pat
     with pytest.raises(CliError, match="is damaged"):
         begin(tmp_path)
     writer = Folder(tmp_path)
-    with writer.locked():
+    with writer.hold_lock():
         writer.unfinished.touch()
         with pytest.raises(CliError, match="another export is writing"):
             begin(tmp_path)

@@ -18,7 +18,7 @@ from logeion import Topic
 from logeion.client.consumer import scan as fetching
 from logeion.client.frames import source
 from logeion.schemas import parse
-from logeion.schemas.framing import VALUE_HEADER, prefix
+from logeion.schemas.framing import VALUE_HEADER, encode_schema_prefix
 from logeion.testing.running import Registry
 from tests.client.fronts import front_of
 from tests.frames.orders import WAIT_S, Later, Order, publish
@@ -247,8 +247,8 @@ def test_each_type_of_avro_has_a_column(client: logeion.Client, logeion_registry
     rest.register(f"{name}-value", text)
     stored = rest.get(f"/subjects/{name}-value/versions/1")
     payload = parse("AVRO", text).encode({field: case[1] for field, case in cases.items()})
-    publish(client, name, prefix(stored["id"]) + payload)
-    publish(client, name, payload, headers=[(VALUE_HEADER, prefix(stored["guid"]))])
+    publish(client, name, encode_schema_prefix(stored["id"]) + payload)
+    publish(client, name, payload, headers=[(VALUE_HEADER, encode_schema_prefix(stored["guid"]))])
     assert rows(client.scan(name), *cases) == [tuple(case[2] for case in cases.values())] * 2
     assert polars.DataFrame(client.scan(name)).height == 2
 
@@ -295,7 +295,13 @@ def test_a_schema_of_another_subject_loses_no_field_in_silence(
     publish(client, Topic(name, value=Order, codec="avro"), Order(1))
     other = Topic(name, value=Later, codec="avro")
     schema_id = Rest(logeion_registry.url).register(f"{name}.Later", other.schemas["value"].source.text)["id"]
-    publish(client, name, prefix(schema_id) + other.encode(Later(2), None)[0], prefix(2**30), b"{}")
+    publish(
+        client,
+        name,
+        encode_schema_prefix(schema_id) + other.encode(Later(2), None)[0],
+        encode_schema_prefix(2**30),
+        b"{}",
+    )
     errors = rows(client.scan(name, on_decode_error="keep"), "_error")
     assert "cannot hold 'note'" in errors[1] and "has no schema 1073741824" in errors[2] and "names no" in errors[3]
     both = client.scan(name, subjects=[f"{name}-value", f"{name}.Later"], on_decode_error="skip")
@@ -310,7 +316,7 @@ def test_a_registry_that_refuses_makes_no_record_bad(
 ) -> None:
     topic = Topic(name, value=Order, codec="avro")
     publish(client, topic, Order(1))
-    publish(client, name, prefix(2**30))
+    publish(client, name, encode_schema_prefix(2**30))
     with front_of(logeion_registry.url) as front:
         with logeion.connect(logeion_registry.bootstrap, schema_registry_url=front.url) as behind:
             scans = [behind.scan(each, on_decode_error="skip") for each in (topic, name)]

@@ -26,7 +26,7 @@ class Broker(Command):
     @property
     def details(self) -> Any:
         """What FILE.json says."""
-        return self.read_details()
+        return self.read_node_details()
 
     @property
     def bootstrap(self) -> str:
@@ -79,7 +79,7 @@ class Broker(Command):
         del processes[self.pid]
         victims = {pid: title for pid, title in processes.items() if any(name in title for name in names)}
         assert len(victims) >= len(names), processes
-        signals.send(victims, signal.SIGKILL)
+        signals.send_signal(victims, signal.SIGKILL)
         return victims
 
     def whole(self) -> bool:

@@ -45,7 +45,7 @@ def address(cluster: Running, node: int = 1) -> str:
 
 
 def token(cluster: Running) -> str:
-    return tokens.read(Path(cluster.details["nodes"][0]["token_file"]))
+    return tokens.read_token_file(Path(cluster.details["nodes"][0]["token_file"]))
 
 
 @contextmanager

@@ -169,5 +169,5 @@ def under_faults(
     injections = [partial(chaos.inject, [name], count=count) for name, count in faults.items()]
     judgement = soak(chaos.run, injections, per_second=per_second)
     outcome = chaos.sum_up(judgement)
-    assert outcome.valid is True, (outcome, judgement.findings.kept[:5], cluster.tail())
+    assert outcome.valid is True, (outcome, judgement.findings.kept[:5], cluster.log_tail())
     return outcome

@@ -108,7 +108,7 @@ class Cluster(Command):
         assert len(self.details) == self.count, self.details
 
     def _details_now(self) -> dict[int, dict[str, Any]]:
-        return {each["node"]: each for each in self.read_details()["nodes"]}
+        return {each["node"]: each for each in self.read_node_details()["nodes"]}
 
     def stop(self, number: int = signal.SIGTERM) -> int:
         self.resume_all()
@@ -219,7 +219,7 @@ class Cluster(Command):
         def newest() -> Actor | None:
             return max(self.actors("partition", name=key), key=lambda actor: actor.epoch, default=None)
 
-        found: Actor = until(newest, seconds, f"a leader of {key}\n{self.tail()}")
+        found: Actor = until(newest, seconds, f"a leader of {key}\n{self.log_tail()}")
         return found
 
     # What the cluster says
@@ -261,7 +261,7 @@ class Cluster(Command):
 
     def wait_healthy(self, seconds: float = READY_S) -> None:
         """Return once ``healthy``."""
-        until(self.healthy, seconds, lambda: f"healthy:\n{self.complaint()}\n{self.tail()}", pause_s=0.05)
+        until(self.healthy, seconds, lambda: f"healthy:\n{self.complaint()}\n{self.log_tail()}", pause_s=0.05)
 
     def complaint(self) -> str:
         """What is not as it should be, by node."""
@@ -290,11 +290,11 @@ class Cluster(Command):
             if actor.shared:
                 inject_actor_fault(self.folder_of(actor.node), actor.shared, "kill", ANSWER_S)
                 continue
-            signals.send([actor.pid], signal.SIGKILL)
+            signals.send_signal([actor.pid], signal.SIGKILL)
 
     def signal(self, pid: int, number: int) -> None:
         """Any signal, to a process that may be gone."""
-        signals.send([pid], number)
+        signals.send_signal([pid], number)
 
     def kill_node(self, *nodes: int) -> None:
         """kill -9 of the whole trees of these nodes; returns when nothing of them is left. The command above them
@@ -302,7 +302,7 @@ class Cluster(Command):
         victims = {pid: started for node in nodes for pid, started in self.tree(node).items()}
         for pid in victims:
             self._stopped.pop(pid, None)
-            signals.send([pid], signal.SIGKILL)
+            signals.send_signal([pid], signal.SIGKILL)
         until(lambda: not any(lives(*victim) for victim in victims.items()), STOP_S, "the killed nodes are gone")
 
     def pause(self, *actors: Actor) -> None:
@@ -315,19 +315,19 @@ class Cluster(Command):
 
     def pause_node(self, node: int) -> None:
         """SIGSTOP of the whole tree, until nothing of it runs."""
-        signals.freeze(self.command(node))
+        signals.freeze_process_tree(self.command(node))
         self._stopped |= self.tree(node)
 
     def _pause(self, processes: dict[int, int]) -> None:
         for pid, started in processes.items():
-            signals.send([pid], signal.SIGSTOP)
+            signals.send_signal([pid], signal.SIGSTOP)
             self._stopped[pid] = started
 
     def resume_all(self) -> None:
         """Let whatever was stopped here go on."""
         for pid, started in self._stopped.items():
             if lives(pid, started):
-                signals.send([pid], signal.SIGCONT)
+                signals.send_signal([pid], signal.SIGCONT)
         self._stopped.clear()
         for actor in self._held:
             inject_actor_fault(self.folder_of(actor.node), actor.shared, "resume", ANSWER_S)

@@ -44,7 +44,7 @@ class Command(Launcher):
     def start(self, seconds: float = READY_S, **options: Any) -> None:
         """Starts ``logeion up``, and returns when it is ready. ``options`` are those of ``subprocess.Popen``."""
         began = time.monotonic()
-        self.launch(self.up(*self.flags), env=os.environ | self.environment, **options)
+        self.launch(self.up_command(*self.flags), env=os.environ | self.environment, **options)
         self.must_get_ready(seconds)
         self.took = time.monotonic() - began
         self._look()
@@ -52,8 +52,8 @@ class Command(Launcher):
     def must_get_ready(self, seconds: float = READY_S) -> None:
         assert self.process is not None
         ready = self.await_ready(seconds)
-        assert self.process.poll() is None, f"the command ended with {self.process.returncode}:\n{self.tail()}"
-        assert ready, f"not ready within {seconds} s:\n{self.tail()}"
+        assert self.process.poll() is None, f"the command ended with {self.process.returncode}:\n{self.log_tail()}"
+        assert ready, f"not ready within {seconds} s:\n{self.log_tail()}"
 
     def must_have_no_traceback(self) -> None:
         """Fails if the log has a traceback. The message begins with the exception, and has the lines before it."""
@@ -117,9 +117,9 @@ class Command(Launcher):
         """kill -9 of all that is left. Returns when all has ended."""
         if self._runs():
             # Else the Supervisor could fork a process that is not in the list, and that writes on.
-            signals.freeze(self.pid)
+            signals.freeze_process_tree(self.pid)
             self._look()
-        signals.send(self.remains(), signal.SIGKILL)
+        signals.send_signal(self.remains(), signal.SIGKILL)
         if self.process is not None:
             self.process.wait(STOP_S)
         until(lambda: not self.remains(), STOP_S, "the end of the killed processes")

@@ -20,7 +20,7 @@ import msgspec
 
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, iter_headers, read_header, verify_crc
 from logeion.wire.errors import LogeionError
-from logeion.wire.records import batch_records
+from logeion.wire.records import decode_batch_records
 from tests.harness.loads.common import read_value
 
 # A truncation goes back to the watermark: what lies ``KEPT`` batches behind the end is out of its reach.
@@ -114,7 +114,7 @@ def values(batch: memoryview, header: BatchHeader) -> Records:
     """(offset, value) of its records; nothing of what is no record of the loads."""
     found = []
     with contextlib.suppress(LogeionError):
-        for record in () if header.is_control else batch_records(batch, header, max_bytes=BATCH_MAX):
+        for record in () if header.is_control else decode_batch_records(batch, header, max_bytes=BATCH_MAX):
             if (value := read_value(record.value)) is not None:
                 found.append((record.offset, value))
     return found
@@ -230,6 +230,6 @@ def _metadata(folder: Path) -> Iterator[_Topic | _Partition]:
             for at, header in iter_headers(data):
                 verify_crc(data, header, at)
                 batch = memoryview(data)[at : at + header.size]
-                for record in () if header.is_control else batch_records(batch, header, max_bytes=BATCH_MAX):
+                for record in () if header.is_control else decode_batch_records(batch, header, max_bytes=BATCH_MAX):
                     if _TAG.decode(record.value or b"\x80").get("type") in ("TopicCreated", "PartitionChanged"):
                         yield _KNOWN.decode(record.value or b"")

@@ -14,7 +14,7 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from logeion.console.steering import Order, Verb
-from logeion.testing.inject import inject_actor_fault, steer
+from logeion.testing.inject import inject_actor_fault, send_chaos_command
 from tests.harness.actors import Actor
 from tests.harness.cluster import Cluster
 from tests.harness.polling import until
@@ -143,7 +143,7 @@ class Faults:
         node = self.chance.choice(self.cluster.nodes)
         keys, began, before = self._led_by(node), time.monotonic(), self.cluster.command(node)
         self.cluster.signal(before, signal.SIGTERM)
-        until(lambda: self.cluster.command(node) != before, FOUND_S, f"node {node} again\n{self.cluster.tail()}")
+        until(lambda: self.cluster.command(node) != before, FOUND_S, f"node {node} again\n{self.cluster.log_tail()}")
         return Injected(began, keys, note=f"node {node}")
 
     def node_partition(self) -> Injected:
@@ -174,7 +174,7 @@ class Faults:
         began = time.monotonic()
         folder = self.cluster.folder_of(self.chance.choice(self.cluster.nodes))
         # This node, or the target, may still be starting after the fault before.
-        while (refusal := steer(folder, order, FOUND_S)) and time.monotonic() < began + FOUND_S:
+        while (refusal := send_chaos_command(folder, order, FOUND_S)) and time.monotonic() < began + FOUND_S:
             time.sleep(0.1)
         assert not refusal, refusal
         return Injected(began, None, note=f"node {' '.join(order.targets)}")
@@ -189,7 +189,7 @@ class Faults:
         def some() -> list[Actor]:
             return sorted(self.cluster.actors(kind, name=name))
 
-        found: list[Actor] = until(some, FOUND_S, f"a {kind} {name}\n{self.cluster.tail()}")
+        found: list[Actor] = until(some, FOUND_S, f"a {kind} {name}\n{self.cluster.log_tail()}")
         return self.chance.choice(found)
 
     def _led_by(self, node: int) -> list[str]:
@@ -203,7 +203,7 @@ class Faults:
                         return controller
             return None
 
-        found: int = until(leading, FOUND_S, f"a leading controller\n{self.cluster.tail()}")
+        found: int = until(leading, FOUND_S, f"a leading controller\n{self.cluster.log_tail()}")
         return found
 
     def _kill(self, victim: Actor, keys: list[str] | None) -> Injected:
@@ -242,7 +242,7 @@ class Faults:
             except KafkaException as error:
                 if error.args[0].name() == "TOPIC_ALREADY_EXISTS":
                     break
-            assert time.monotonic() < began + 30, f"no topic can be created\n{self.cluster.tail()}"
+            assert time.monotonic() < began + 30, f"no topic can be created\n{self.cluster.log_tail()}"
         took = time.monotonic() - began
         with contextlib.suppress(KafkaException):
             admin.delete_topics([name], operation_timeout=5)[name].result(10)

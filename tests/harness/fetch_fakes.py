@@ -13,7 +13,7 @@ from logeion.actors.gateway.port.connection import Connection, Exchange
 from logeion.actors.gateway.records.links import Link
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.buffers import Frame
-from logeion.actors.lanes.lane import Lane, LaneError, lane_over, pack
+from logeion.actors.lanes.lane import Lane, LaneError, open_lane_on_socket, pack
 from logeion.actors.messages import Advanced, Hello, Message
 from logeion.wire.buffers import FileRange
 from logeion.wire.codec import RequestHeader
@@ -32,15 +32,15 @@ class Leader:
         ours, theirs = socket.socketpair()
         hello = Hello(actor="partition", kind="partition", node=1, pid=os.getpid())
         theirs.sendmsg(pack(0, hello, ())[0])
-        leader = cls(await lane_over(asyncio.get_running_loop(), ours, hello=hello), theirs)
-        link.connected(leader.lane, 3)
+        leader = cls(await open_lane_on_socket(asyncio.get_running_loop(), ours, hello=hello), theirs)
+        link.on_connected(leader.lane, 3)
         leader.answer(first)
         return leader
 
     def answer(self, reply: Message | LaneError) -> None:
         """Answer the newest open request."""
         calls: Any = self.lane._calls
-        calls._pop(max(calls._calls)).replied(reply)
+        calls._pop_and_send_queued(max(calls._calls)).on_response(reply)
 
     def close(self) -> None:
         self.lane.multiplexer.close()

@@ -10,7 +10,7 @@ from pathlib import Path
 import logeion.aio
 from logeion.actors.coordinator.records import GroupRecord, OffsetKey, OffsetValue
 from logeion.actors.coordinator.stored import GroupStore
-from logeion.client.blocking.background import background
+from logeion.client.blocking.background import get_background_loop
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.log import Log
@@ -33,7 +33,7 @@ def commit(bootstrap: str, positions: Iterable[tuple[str, str, int]]) -> None:
             await asyncio.gather(*(some() for _ in range(AT_ONCE)))
 
     # Playwright has an event loop in the main thread.
-    background().run(run(), 600)
+    get_background_loop().run(run(), 600)
 
 
 def begin_at_zero(bootstrap: str, group: str, topic: str, partitions: int) -> None:
@@ -52,10 +52,10 @@ def fill(directory: Path, groups: int, topic_id: str = "") -> None:
     log.become_leader(1)
     now = time.time_ns() // 1_000_000
     store = GroupStore()
-    store.migrate()
+    store.migrate_to_kafka_format()
     for begin in range(0, groups, 500):
         stored = [
-            store.write(
+            store.encode_changes(
                 GroupRecord(
                     OffsetKey(f"g{number}", "t", partition),
                     OffsetValue(offset=number, commit_time_ms=now, topic_id=topic_id),
@@ -64,7 +64,7 @@ def fill(directory: Path, groups: int, topic_id: str = "") -> None:
             for number in range(begin, begin + 500)
             for partition in range(3)
         ]
-        batch = memoryview(build_batch([stored_record.record(at, now) for at, stored_record in enumerate(stored)]))
+        batch = memoryview(build_batch([stored_record.to_record(at, now) for at, stored_record in enumerate(stored)]))
         log.append(batch, read_header(batch), epoch=1, now_ms=now)
     log.sync()
     log.advance_high_watermark(log.end_offset)

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from logeion.console.jobs import InstanceStatus, RunnerStatus
-from logeion.runner.plan import read
+from logeion.runner.plan import try_read_json
 from tests.harness.command import LOGEION, READY_S, Command
 from tests.harness.polling import until
 
@@ -28,7 +28,7 @@ class JobRunner(Command):
 
     def status(self) -> RunnerStatus | None:
         """The runner's last report."""
-        return read(self.folder / "state" / f"{self.name}.{self.host}" / "status.json", RunnerStatus)
+        return try_read_json(self.folder / "state" / f"{self.name}.{self.host}" / "status.json", RunnerStatus)
 
     def instance(self, number: int, *states: str, restarts: int = 0) -> InstanceStatus:
         """This instance, once it has had ``restarts`` restarts and is in one of these states, or else has a process."""
@@ -44,7 +44,7 @@ class JobRunner(Command):
                     return instance
             return None
 
-        instance: InstanceStatus = until(found, READY_S, lambda: f"{self.status()}\n{self.tail()}")
+        instance: InstanceStatus = until(found, READY_S, lambda: f"{self.status()}\n{self.log_tail()}")
         self.processes()
         return instance
 
@@ -76,7 +76,7 @@ def running_job(
         yield runner
         assert runner.process is not None
         if runner.process.poll() is None:
-            assert runner.stop() == 0, runner.tail()
-        assert "actor ends" not in runner.log.read_text(), runner.tail()
+            assert runner.stop() == 0, runner.log_tail()
+        assert "actor ends" not in runner.log.read_text(), runner.log_tail()
     finally:
         runner.destroy()

@@ -12,4 +12,4 @@ def free_ports(count: int) -> list[int]:
 
     A port from ``bind`` to port 0 does not stay free: the kernel may give that port to the next socket of any test.
     """
-    return [_CHOSEN.one("127.0.0.1", "port") for _ in range(count)]
+    return [_CHOSEN.reserve_any_port("127.0.0.1", "port") for _ in range(count)]

@@ -11,4 +11,4 @@ from logeion.cli.backups import restore
 
 def renumber(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes restores in this process treat the cluster like Apache Kafka, which cannot keep offsets."""
-    monkeypatch.setattr(restore, "can_copy", AsyncMock(return_value=False))
+    monkeypatch.setattr(restore, "supports_record_copy", AsyncMock(return_value=False))

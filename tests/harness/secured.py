@@ -15,7 +15,7 @@ import jwt
 from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
 
-from logeion.certificates import LOOPBACK, Authority, files_of
+from logeion.certificates import LOOPBACK, Authority, cert_and_key_paths
 from logeion.testing.secured import SecuredBroker
 from logeion.wire import sasl, scram
 from logeion.wire.apis import SaslAuthenticateRequest, SaslHandshakeRequest
@@ -51,11 +51,11 @@ class Secrets:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.authority = Authority(folder)
-        self.authority.issue("node", hosts=LOOPBACK)
-        self.authority.issue("expired", hosts=LOOPBACK, subject="CN=alice", days=-1)
+        self.authority.issue_certificate("node", hosts=LOOPBACK)
+        self.authority.issue_certificate("expired", hosts=LOOPBACK, subject="CN=alice", days=-1)
         for user in PASSWORDS:
-            self.authority.issue(user)
-        Authority(folder, "other-ca").issue("stranger", subject="CN=alice")
+            self.authority.issue_certificate(user)
+        Authority(folder, "other-ca").issue_certificate("stranger", subject="CN=alice")
         self.signer = Signer()
         (folder / "jwks.json").write_bytes(self.signer.jwks)
         (folder / "users").touch(0o600)
@@ -66,7 +66,7 @@ class Secrets:
         context = ssl.create_default_context(cafile=self.folder / f"{authority}.pem")
         context.verify_flags |= ssl.VERIFY_X509_STRICT
         if certificate:
-            context.load_cert_chain(*files_of(self.folder, certificate))
+            context.load_cert_chain(*cert_and_key_paths(self.folder, certificate))
         return context
 
     def pair(self, name: str) -> str:
@@ -89,10 +89,10 @@ class Secrets:
     def conversation(self, mechanism: str, user: str = "alice", password: str = "") -> sasl.Conversation:
         """For OAUTHBEARER, ``password`` is the token."""
         if mechanism == "OAUTHBEARER":
-            return sasl.bearer_client(password or self.signer.token(user))
+            return sasl.bearer_client_exchange(password or self.signer.token(user))
         if mechanism == "PLAIN":
-            return sasl.plain_client(user, password or PASSWORDS[user])
-        return scram.scram_client(mechanism, user, password or PASSWORDS[user], secrets.token_hex())
+            return sasl.plain_client_exchange(user, password or PASSWORDS[user])
+        return scram.scram_client_exchange(mechanism, user, password or PASSWORDS[user], secrets.token_hex())
 
 
 class SecuredClient(WireClient):

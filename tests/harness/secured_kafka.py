@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterator, Mapping
 from unittest import mock
 
-from logeion.certificates import files_of
+from logeion.certificates import cert_and_key_paths
 from tests.harness.peers import KAFKA_JVM, Peer, kafka_broker, wait_ready
 from tests.harness.ports import free_ports
 from tests.harness.secured import AUDIENCE, ISSUER, MECHANISMS, PASSWORDS, RULES, Secrets
@@ -20,7 +20,7 @@ PACKAGE = "org.apache.kafka.common.security"
 def keystore(files: Secrets, name: str) -> str:
     """Kafka wants a key and its certificate in one file."""
     store = files.folder / f"{name}.keystore"
-    store.write_text("".join(file.read_text() for file in reversed(files_of(files.folder, name))))
+    store.write_text("".join(file.read_text() for file in reversed(cert_and_key_paths(files.folder, name))))
     return str(store)
 
 

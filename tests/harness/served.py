@@ -117,7 +117,7 @@ class Served:
         """Start it, whatever becomes of it."""
         command = self.commands[node]
         command.program = self.program(node)
-        command.launch(command.serve(self.config(node), *flags), cwd=self.sources.get(node))
+        command.launch(command.serve_command(self.config(node), *flags), cwd=self.sources.get(node))
         if node not in self._running:
             self._running.append(node)
 
@@ -147,7 +147,7 @@ class Served:
 
     def tail(self, node: int) -> str:
         """The end of what this node wrote."""
-        return self.commands[node].tail()
+        return self.commands[node].log_tail()
 
     # What the cluster says
 

@@ -53,7 +53,7 @@ def run_folder(keep: Path | None = None) -> Iterator[Path]:
     folder = (keep or Path(tempfile.mkdtemp(prefix="logeion-soak-"))).resolve()
     folder.mkdir(parents=True, exist_ok=True)
     print(f"data, logs and histories stay in {folder} if the run fails", file=sys.stderr)
-    print(f"build: {builds.available()}", file=sys.stderr)
+    print(f"build: {builds.choose_build()}", file=sys.stderr)
     with type_errors.watched():
         yield folder
     if keep is None:

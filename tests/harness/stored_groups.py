@@ -30,13 +30,13 @@ def group_records(
         head = ClassicValue(generation=2 * runs, protocol_type="consumer", time_ms=used_ms)
         records.append(GroupRecord(GroupKey(group), head))
     store = GroupStore()
-    store.migrate()
-    return [stored for record in records for stored in store.write(record)]
+    store.migrate_to_kafka_format()
+    return [stored for record in records for stored in store.encode_changes(record)]
 
 
 def batch_of(records: list[Stored]) -> bytes:
     now_ms = days_ago(0)
-    return build_batch([stored.record(offset, now_ms) for offset, stored in enumerate(records)], base_offset=0)
+    return build_batch([stored.to_record(offset, now_ms) for offset, stored in enumerate(records)], base_offset=0)
 
 
 def append_batches(data: Path, batches: Iterable[bytes]) -> None:

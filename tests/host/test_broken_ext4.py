@@ -48,10 +48,10 @@ class Ext4(Files):
         """Other tests' writes must not decide which way a sync takes."""
         return 0 if self.together else 1 << 40
 
-    def sync_all(self, path: str) -> None:
+    def sync_file_system(self, path: str) -> None:
         self.whole_syncs += 1
         self._inject()
-        super().sync_all(path)
+        super().sync_file_system(path)
 
     def fdatasync(self, fd: int) -> None:
         self._inject()
@@ -160,7 +160,7 @@ def test_a_stop_is_clean_only_without_a_failure(disk: Ext4, fault: str, monkeypa
     open_log(disk, disk.root / "orders-0").close()
     (disk.root / "orders-0" / CLEAN_SHUTDOWN).unlink()
     disk.fault = fault
-    clean_shutdown.leave(disk.root, "id", disk)
+    clean_shutdown.sync_and_write_marker(disk.root, "id", disk)
     assert disk.whole_syncs == 1
     assert (disk.root / clean_shutdown.NAME).exists() == (not fault)
 

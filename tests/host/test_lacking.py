@@ -72,17 +72,17 @@ def test_children_are_found_and_killed(lacking: ModuleType) -> None:
 
 def test_the_end_of_a_process_is_seen(lacking: ModuleType, tmp_path: Path) -> None:
     life = tmp_path / "life"
-    with socket.socket(socket.AF_UNIX) as listener, lacking.short_name(life) as name:
+    with socket.socket(socket.AF_UNIX) as listener, lacking.short_socket_path(life) as name:
         listener.bind(name)
         listener.listen()
         process = subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=[listener.fileno()])
     with process:
-        ((end, pid),) = lacking.watch_ends([process.pid], life).items()
+        ((end, pid),) = lacking.watch_process_exits([process.pid], life).items()
         assert pid == process.pid and not select.select([end], [], [], 0)[0]
     assert select.select([end], [], [], 30)[0]
     os.close(end)
     with pytest.raises(ProcessLookupError):
-        lacking.watch_ends([process.pid], life)
+        lacking.watch_process_exits([process.pid], life)
 
 
 def test_a_disk_error_is_not_taken_for_a_lack(linux: ModuleType, fd: int, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -118,7 +118,7 @@ def test_memory_is_given_back_with_and_without_glibc(linux: ModuleType, monkeypa
 def test_hidden_files_of_proc_have_defaults(linux: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(Path, "read_text", failing(errno.ENOENT))
-        found = linux.first_outgoing_port(), linux.memory([os.getpid()])
+        found = linux.first_ephemeral_port(), linux.memory_used_bytes([os.getpid()])
     assert found == (32_768, 0)
 
 
@@ -126,7 +126,7 @@ def test_hidden_files_of_proc_have_defaults(linux: ModuleType, monkeypatch: pyte
 def test_an_actor_gets_its_name_without_hard_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "link", failing(errno.EPERM))
     lane_table = SimpleNamespace(path=tmp_path / "worker.sock", _pattern=tmp_path / "pattern")
-    LaneTable._link(lane_table, str(tmp_path / "actor.sock"))
+    LaneTable._create_symlink(lane_table, str(tmp_path / "actor.sock"))
     assert os.readlink(tmp_path / "actor.sock") == "worker.sock"
 
 
@@ -150,7 +150,7 @@ def test_a_macs_sockets_refuse_in_their_own_way(fd: int) -> None:
         taken.append(size if size < 100_000 else failing(errno.ENOBUFS)())
 
     sock = SimpleNamespace(family=socket.AF_UNIX, setsockopt=setsockopt, sendmsg=failing(errno.ENOBUFS))
-    portable.prepare_stream(sock, 1 << 20)
+    portable.configure_stream_socket(sock, 1 << 20)
     assert taken == [65_536, 65_536]
     with pytest.raises(BlockingIOError):
         portable.send_descriptor(sock, fd, b"")
@@ -158,7 +158,7 @@ def test_a_macs_sockets_refuse_in_their_own_way(fd: int) -> None:
 
 def test_a_mac_gets_no_process_title(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(portable, "sys", SimpleNamespace(platform="darwin"))
-    portable.set_title("a title")
+    portable.set_process_title("a title")
     assert getproctitle() != "a title"
 
 

@@ -46,7 +46,7 @@ def functions(module: ModuleType) -> dict[str, inspect.Signature]:
 def test_twins_have_the_same_functions() -> None:
     assert linux is not None
     ours = functions(linux)
-    del ours["by_splice"]
+    del ours["write_by_splice"]
     assert ours == functions(portable)
 
 
@@ -55,18 +55,18 @@ def test_twins_have_the_same_functions() -> None:
 
 @TWINS
 def test_a_flag_is_up_until_it_is_taken(twin: ModuleType) -> None:
-    flag = twin.new_flag()
-    assert not twin.take_flag(flag)
-    twin.raise_flag(flag)
-    twin.raise_flag(flag)
+    flag = twin.create_flag_fd()
+    assert not twin.test_and_clear_flag(flag)
+    twin.set_flag(flag)
+    twin.set_flag(flag)
     assert select.select([flag], [], [], 0)[0] == [flag]
-    assert twin.take_flag(flag) and not twin.take_flag(flag)
+    assert twin.test_and_clear_flag(flag) and not twin.test_and_clear_flag(flag)
     assert not select.select([flag], [], [], 0)[0]
 
 
 @TWINS
 def test_no_end_of_a_wake_pipe_waits(twin: ModuleType) -> None:
-    reading, writing = twin.wake_pipe()
+    reading, writing = twin.open_wakeup_pipe()
     with pytest.raises(BlockingIOError):
         os.read(reading, 1)
     with pytest.raises(BlockingIOError):
@@ -84,13 +84,13 @@ def test_a_socket_is_found_at_a_path_of_any_length(twin: ModuleType, tmp_path: P
     for path in (tmp_path / "a.sock", tmp_path / ("long" * 40) / "a.sock"):
         path.parent.mkdir(exist_ok=True)
         with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as client:
-            with twin.short_name(path) as name:
+            with twin.short_socket_path(path) as name:
                 listener.bind(name)
             listener.listen()
             assert path.is_socket()
-            with twin.short_name(path) as name:
+            with twin.short_socket_path(path) as name:
                 client.connect(name)
-            assert twin.same_user(client)
+            assert twin.peer_is_same_user(client)
             assert twin.peer_pid(client) in (os.getpid(), 0)
 
 
@@ -100,7 +100,7 @@ def test_a_descriptor_is_sent_to_another_process(twin: ModuleType) -> None:
     reading, writing = os.pipe()
     with here, there:
         there.setblocking(False)
-        twin.expect_descriptors(there)
+        twin.enable_descriptor_passing(there)
         with pytest.raises(BlockingIOError):
             twin.receive_descriptors(there, 100, 4)
         twin.send_descriptor(here, writing, b"welcome")
@@ -126,8 +126,8 @@ def test_a_part_of_a_file_is_sent(twin: ModuleType, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server, (tmp_path / "file").open("rb") as file:
         with socket.create_connection(server.getsockname()) as client, server.accept()[0] as accepted:
             for sock in (client, accepted):
-                twin.prepare_stream(sock, 100_000)
-                twin.notice_lost_peer(sock, unanswered_ms=2000, idle_s=5, interval_s=1, probes=3)
+                twin.configure_stream_socket(sock, 100_000)
+                twin.enable_dead_peer_detection(sock, unanswered_ms=2000, idle_s=5, interval_s=1, probes=3)
                 assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
                 assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
             accepted.setblocking(False)
@@ -150,12 +150,12 @@ def test_a_port_is_marked_for_one_at_a_time(twin: ModuleType) -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
         free.bind(("127.0.0.1", 0))
         number = free.getsockname()[1]
-    mark = twin.mark_port(number)
+    mark = twin.reserve_port(number)
     with pytest.raises(OSError):
-        twin.mark_port(number)
+        twin.reserve_port(number)
     os.close(mark)
-    os.close(twin.mark_port(number))
-    assert 1_024 < twin.first_outgoing_port() < 65_536 or twin is linux
+    os.close(twin.reserve_port(number))
+    assert 1_024 < twin.first_ephemeral_port() < 65_536 or twin is linux
 
 
 # Files
@@ -165,17 +165,17 @@ def test_a_port_is_marked_for_one_at_a_time(twin: ModuleType) -> None:
 def test_files_are_written_copied_and_synced(twin: ModuleType, tmp_path: Path) -> None:
     with (tmp_path / "a").open("w+b") as source, (tmp_path / "b").open("w+b") as target:
         pieces = [b"one ", bytearray(b"two "), memoryview(b"three")]
-        assert twin.write_pieces(source.fileno(), pieces, 3) == 13
-        assert twin.write_pieces(source.fileno(), [b"0: "], 0) == 3
+        assert twin.write_buffers(source.fileno(), pieces, 3) == 13
+        assert twin.write_buffers(source.fileno(), [b"0: "], 0) == 3
         assert twin.copy_range(source.fileno(), target.fileno(), 9, 0) == 9
         assert twin.copy_range(source.fileno(), target.fileno(), 100, 9) == 7
         assert twin.copy_range(source.fileno(), target.fileno(), 100, 16) == 0
         twin.sync_data(target.fileno())
-        twin.load(target.fileno(), 0, 16)
+        twin.load_into_page_cache(target.fileno(), 0, 16)
         assert twin.is_cached(target.fileno(), 0, 16)
         assert (tmp_path / "b").read_bytes() == b"0: one two three"
     directory = os.open(tmp_path, os.O_RDONLY)
-    twin.sync_names(directory)
+    twin.sync_directory(directory)
     os.close(directory)
 
 
@@ -213,7 +213,7 @@ def test_the_system_tells_what_a_process_does(twin: ModuleType) -> None:
             (child,) = twin.children(pid)
             assert pid in twin.children(os.getpid())
             assert set(twin.descendants([pid])) == {pid, child}
-            assert twin.memory([pid, child]) > 1_000_000
+            assert twin.memory_used_bytes([pid, child]) > 1_000_000
             until(lambda: set(twin.activity(pid)[0]) == {"S"})
             process.stdin.write(b"\n")
             process.stdin.flush()
@@ -222,13 +222,13 @@ def test_the_system_tells_what_a_process_does(twin: ModuleType) -> None:
             assert not twin.is_stopped(pid)
             process.send_signal(signal.SIGSTOP)
             until(lambda: twin.is_stopped(pid))
-            assert twin.living([pid, child]) == {pid, child}
+            assert twin.running_pids([pid, child]) == {pid, child}
             assert not twin.kill_child(child, os.getpid()), "it is the child of another process"
             assert twin.kill_child(child, pid)
-            until(lambda: twin.living([pid, child]) == {pid})
+            until(lambda: twin.running_pids([pid, child]) == {pid})
         finally:
             assert twin.kill_child(pid, os.getpid())
-        until(lambda: not twin.living([pid]))
+        until(lambda: not twin.running_pids([pid]))
     assert twin.activity(pid) == ("", 0) and not twin.is_stopped(pid) and not twin.children(pid)
 
 
@@ -236,7 +236,7 @@ def test_the_system_tells_what_a_process_does(twin: ModuleType) -> None:
     ("used", "hundredths"), [("0:00.12", 12), ("12:34.50", 75_450), ("01:02:03", 372_300), ("1-00:00:01", 8_640_100)]
 )
 def test_cpu_time_is_read_as_each_system_writes_it(used: str, hundredths: int) -> None:
-    assert portable._hundredths(used) == hundredths
+    assert portable._parse_cpu_centiseconds(used) == hundredths
 
 
 TREE = """
@@ -283,7 +283,7 @@ def tree(twin: ModuleType) -> Iterator[tuple[subprocess.Popen[str], list[int]]]:
             assert head.stdout.readline() == "stopped\n"
             yield head, pids
         finally:
-            for pid in host.living(pids):
+            for pid in host.running_pids(pids):
                 os.kill(pid, signal.SIGKILL)
 
 
@@ -292,8 +292,8 @@ def tree(twin: ModuleType) -> Iterator[tuple[subprocess.Popen[str], list[int]]]:
 def test_whoever_is_killed_takes_along_all_below_even_one_that_is_stopped(twin: ModuleType, victim: int) -> None:
     with tree(twin) as (_, pids):
         os.kill(pids[victim], signal.SIGKILL)
-        until(lambda: not host.living(pids[victim:]))
-        assert host.living(pids) == set(pids[:victim])
+        until(lambda: not host.running_pids(pids[victim:]))
+        assert host.running_pids(pids) == set(pids[:victim])
 
 
 @TWINS
@@ -301,14 +301,14 @@ def test_the_head_ends_all_below_also_orphans_and_again(twin: ModuleType) -> Non
     with tree(twin) as (head, pids):
         assert head.stdin is not None and head.stdout is not None
         os.kill(pids[2], signal.SIGKILL)
-        until(lambda: not host.living(pids[2:3]))
+        until(lambda: not host.running_pids(pids[2:3]))
         head.stdin.write("\n")
         head.stdin.flush()
         assert head.stdout.readline() == "ended\n"
-        assert host.living(pids) == {head.pid}
+        assert host.running_pids(pids) == {head.pid}
         again = [int(head.stdout.readline()) for _ in range(3)]
         head.stdin.write("\n")
         head.stdin.flush()
         assert head.stdout.readline() == "ended\n"
-        assert not host.living(again)
+        assert not host.running_pids(again)
         assert head.wait(5) == 0

@@ -191,7 +191,7 @@ def play(wanted: argparse.Namespace) -> bool:
     cluster = HostCluster(rack, voters=wanted.voters, odd=odd, plain=wanted.plain)
     cluster.start()
     gateways = sum(row["kind"] == "gateway" for row in cluster.rows(1))
-    print(f"build: {builds.available()}; gateways of a node: {gateways}", flush=True)
+    print(f"build: {builds.choose_build()}; gateways of a node: {gateways}", flush=True)
     names = itertools.islice(drawn(wanted.faults, wanted.seed), wanted.count or None)
     end, clean = time.monotonic() + wanted.minutes * 60, True
     for number in itertools.count(1):

@@ -40,7 +40,7 @@ def _certificates(rack: Rack, name: str) -> tuple[str, dict[int, certificates.Is
     """An authority's file, and a certificate for each host. They are old enough for a clock that is far behind."""
     with mock.patch.object(certificates, "EARLIER", timedelta(days=2)):
         authority = certificates.Authority(rack.folder / "certificates", name)
-        issued = {n: authority.issue(f"{name}-{n}", hosts=[host.address]) for n, host in rack.hosts.items()}
+        issued = {n: authority.issue_certificate(f"{name}-{n}", hosts=[host.address]) for n, host in rack.hosts.items()}
     return str(authority.cert_file), issued
 
 
@@ -93,7 +93,7 @@ class HostCluster(Cluster):
         outer = {proc_number(pid, "status", "NSpid"): pid for pid in self.rack.hosts[node].pids()}
         return [row | {"pid": outer.get(row["pid"])} for row in super().rows(node)]
 
-    def tail(self, lines: int = 60) -> str:
+    def log_tail(self, lines: int = 60) -> str:
         return f"the hosts' logs are {self.folder}/host-*/log"
 
     def healthy(self) -> bool:

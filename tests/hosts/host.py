@@ -97,11 +97,11 @@ class Host:
     @contextlib.contextmanager
     def hung(self) -> Iterator[None]:
         """All its processes stand still, while its kernel keeps their connections open."""
-        signals.freeze(self.init)
+        signals.freeze_process_tree(self.init)
         try:
             yield
         finally:
-            signals.send([self.init, *self.pids()][::-1], signal.SIGCONT)
+            signals.send_signal([self.init, *self.pids()][::-1], signal.SIGCONT)
 
     @contextlib.contextmanager
     def slowed(self, times: int) -> Iterator[None]:
@@ -111,10 +111,10 @@ class Host:
         def brake() -> None:
             resumed = time.monotonic()
             while not over.wait(SLICE_S):
-                signals.send(pids := self.pids(), signal.SIGSTOP)
+                signals.send_signal(pids := self.pids(), signal.SIGSTOP)
                 time.sleep(min(time.monotonic() - resumed, 2 * SLICE_S) * (times - 1))
                 resumed = time.monotonic()
-                signals.send(pids[::-1], signal.SIGCONT)
+                signals.send_signal(pids[::-1], signal.SIGCONT)
 
         thread = threading.Thread(target=brake, daemon=True)
         thread.start()

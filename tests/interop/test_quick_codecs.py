@@ -55,7 +55,7 @@ class Recorder(socketserver.ThreadingTCPServer):
                 if key in READERS:
                     read = READERS[key](request, header.body_at, version, SMALL)
                     quick = quick_response(decode_response(key, version, response)[1], version)
-                    written = b"".join(quick.frame(version, header.correlation_id) or ())
+                    written = b"".join(quick.try_encode_frame(version, header.correlation_id) or ())
                     ways.add((key, version, read is not None, written[4:] == response))
         return ways
 

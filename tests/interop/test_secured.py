@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 
-from logeion.certificates import files_of
+from logeion.certificates import cert_and_key_paths
 from tests.harness.secured import MECHANISMS, PASSWORDS, Secrets, Signer, addresses_of, secured_broker
 from tests.harness.secured_kafka import PROTOCOLS, secured_kafka
 from tests.harness.wire_client import WireClient
@@ -53,7 +53,7 @@ class Place:
     def login(
         self, listener: str, mechanism: str | None = None, user: str = "alice", ca: str = "ca", **more: Any
     ) -> Login:
-        cert, key = map(str, files_of(self.files.folder, user)) if listener == "SSL" else (None, None)
+        cert, key = map(str, cert_and_key_paths(self.files.folder, user)) if listener == "SSL" else (None, None)
         more.setdefault(
             "password", self.files.signer.token(user) if mechanism == "OAUTHBEARER" else PASSWORDS.get(user, "")
         )

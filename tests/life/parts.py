@@ -18,7 +18,7 @@ import logeion
 from logeion import Topic, TopicPartition, streams
 from logeion.client.acls import Acl
 from logeion.errors import PolicyViolationError, SaslAuthenticationFailedError, TopicAuthorizationFailedError
-from logeion.launcher import Launcher, await_end
+from logeion.launcher import Launcher, wait_or_kill
 from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.hosts.network import ROUTER
@@ -234,8 +234,8 @@ class Mirrors(Part):
         settings = {"LISTENERS__PROTOCOL": "SASL_PLAINTEXT", "SASL__USERS_FILE": str(users)}
         self.node = Launcher(self.profile.parent.with_name("source"))
         environment = os.environ | {f"LOGEION_{name}": value for name, value in settings.items()}
-        self.node.launch(self.node.up("--bind", ROUTER), env=environment)
-        assert self.node.await_ready(WAIT_S), self.node.tail()
+        self.node.launch(self.node.up_command("--bind", ROUTER), env=environment)
+        assert self.node.await_ready(WAIT_S), self.node.log_tail()
         self.login.touch(0o600)
         self.login.write_text(
             f"bootstrap.servers={self.node.listeners()[0]}\nsecurity.protocol=SASL_PLAINTEXT\n"
@@ -263,7 +263,7 @@ class Mirrors(Part):
             self.check(client)
             self.states, self.at_source = {}, set()
             self.source.close()
-            await_end(self.node.process, WAIT_S, self.node.terminate())
+            wait_or_kill(self.node.process, WAIT_S, self.node.terminate())
 
     def write(self, client, name, step):
         """An aborted and a committed record. The group of the same name stands before the latter."""

@@ -76,7 +76,7 @@ class Life:
             (host.folder / "release").unlink()
             (host.folder / "release").symlink_to(ROOT)
             old = host.pids()[0]
-            signals.send([old], signal.SIGTERM)
+            signals.send_signal([old], signal.SIGTERM)
             until(lambda host=host, old=old: old not in host.pids(), WAIT_S, "the node stops")
             self.wait_healthy()
         self.ask("cluster", "features", *(f"--set={name}={highest}" for name, (_, highest) in SUPPORTED.items()))

@@ -135,7 +135,7 @@ class MemoryDisk(MemoryFiles):
         inode.modified_ms = self.now_ms
         return len(data)
 
-    def space(self, path: str) -> tuple[int, int]:
+    def free_and_total_bytes(self, path: str) -> tuple[int, int]:
         return (1 << 40, 1 << 40) if self.capacity is None else (self.capacity - self.used(), self.capacity)
 
 

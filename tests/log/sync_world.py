@@ -91,7 +91,7 @@ class System:
     def new_id(self) -> str:
         return f"{self.files.steps}-{next(self._ids)}"
 
-    def threads(self, most: int, name: str) -> Executor:
+    def create_executor(self, most: int, name: str) -> Executor:
         return self.pool
 
 

@@ -229,7 +229,7 @@ def test_the_producer_snapshots_of_merged_segments_are_removed() -> None:
 def test_a_start_removes_the_snapshots_that_a_compaction_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = MemoryDisk()
     log = _with_a_producer_in_each_segment(disk)
-    monkeypatch.setattr("logeion.log.cleaner.passes.drop_merged", lambda *arguments: None)
+    monkeypatch.setattr("logeion.log.cleaner.passes.drop_orphaned_snapshots", lambda *arguments: None)
     compact(log, NOW)
     append(log, b"v", key=b"x", producer=(20, 0, 0))
     log.close()

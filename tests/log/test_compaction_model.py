@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from logeion.log.cleaner.offset_map import MARKS_PER_KEY
 from logeion.log.log import Log
-from logeion.wire.records import Record, batch_records, build_batch
+from logeion.wire.records import Record, build_batch, decode_batch_records
 from tests.log.test_transactions import COMPACTED, compact_all, end, leader, put
 from tests.log.world import NOW, batches_of
 
@@ -61,7 +61,7 @@ class Model:
             self._drop_below(limit)
         compact_all(self.log, self.now)
         batches = [(data, header) for header, data in batches_of(self.log) if not header.is_control]
-        found = [record for batch in batches for record in batch_records(*batch, max_bytes=2**20)]
+        found = [record for batch in batches for record in decode_batch_records(*batch, max_bytes=2**20)]
         assert found == list(self.records.values())
 
     def _drop_below(self, limit: int) -> None:

@@ -64,7 +64,7 @@ def test_without_a_cleanup_policy_nothing_is_removed_and_nothing_compacted() -> 
 )
 def test_what_is_set_now_is_read_as_kafka_reads_it_and_older_logs_as_before(key: str, text: str) -> None:
     with pytest.raises(ConfigError, match=key.replace(".", "[.]")):
-        TOPIC_CONFIGS[key].change(text)
+        TOPIC_CONFIGS[key].parse_new_value(text)
     TOPIC_CONFIGS[key].parse(text)
 
 
@@ -79,7 +79,7 @@ def test_what_is_set_now_is_read_as_kafka_reads_it_and_older_logs_as_before(key:
     ],
 )
 def test_values_are_shown_as_kafka_writes_them(key: str, text: str, shown: str) -> None:
-    assert TOPIC_CONFIGS[key].show(text) == shown
+    assert TOPIC_CONFIGS[key].format_value(text) == shown
 
 
 def test_each_codec_has_a_level_of_its_own_and_its_default_is_none() -> None:

@@ -12,11 +12,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.log.batches import copies
-from logeion.log.batches.copies import REQUEST_OFFSETS, SPAN_MAX, STEP_OFFSETS, adopted, steps
+from logeion.log.batches.copies import REQUEST_OFFSETS, SPAN_MAX, STEP_OFFSETS, adapt_copied_batches, split_into_appends
 from logeion.log.checks.at_rest import LogAtRest
 from logeion.log.checks.scrub import Scrub
 from logeion.log.checks.verify import verify
-from logeion.log.cleaner.compacted_batch import emptied
+from logeion.log.cleaner.compacted_batch import build_empty_batch
 from logeion.log.log import Log
 from logeion.log.reading.records_end import RecordsEnd
 from logeion.wire import errors
@@ -41,7 +41,7 @@ def changed(batch: bytes, **fields: int) -> bytes:
 
 
 def adopt(records: bytes | memoryview, end: int = 0, pad_to: int = 0) -> bytearray:
-    return adopted(records, end=end, pad_to=pad_to, epoch=1, timestamp=77)
+    return adapt_copied_batches(records, end=end, pad_to=pad_to, epoch=1, timestamp=77)
 
 
 def test_only_the_epoch_and_the_producer_id_of_a_batch_change() -> None:
@@ -74,7 +74,7 @@ def test_the_padding_of_a_source_may_begin_before_our_end() -> None:
 )
 def test_a_bad_batch_is_refused(records: bytes, words: str) -> None:
     with pytest.raises(errors.KafkaError, match=words):
-        for piece, pad_to in steps(records, 5, 0):
+        for piece, pad_to in split_into_appends(records, 5, 0):
             adopt(piece, 5, pad_to)
 
 
@@ -87,7 +87,7 @@ def test_bounded_steps_leave_no_gap_and_each_batch_at_its_offset(gaps: list[int]
     wanted, end, found = sum(gaps) + len(gaps) + tail, 0, []
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(copies, "STEP_BATCHES", 3)
-        for piece, pad_to in steps(b"".join(map(source, offsets)), 0, wanted):
+        for piece, pad_to in split_into_appends(b"".join(map(source, offsets)), 0, wanted):
             batches, began, before = adopt(piece, end, pad_to), end, len(found)
             for position, header in iter_headers(batches):
                 verify_crc(batches, header, position)
@@ -100,9 +100,9 @@ def test_bounded_steps_leave_no_gap_and_each_batch_at_its_offset(gaps: list[int]
 
 def assert_sound(log: Log, offsets: list[int]) -> None:
     directory = Path(log.store.directory)
-    scrub = Scrub(LogAtRest(directory).survey(log.config), replicated=True)
-    list(scrub.steps())
-    assert (list(records_of(log)), verify(directory).problems, scrub.finding) == (offsets, [], "")
+    scrub = Scrub(LogAtRest(directory).build_survey(log.config), replicated=True)
+    list(scrub.scan_in_steps())
+    assert (list(records_of(log)), verify(directory).problems, scrub.first_damage_message) == (offsets, [], "")
 
 
 @pytest.mark.parametrize("gap", [5, SPAN_MAX - 1, SPAN_MAX + 5, 5 * SPAN_MAX])
@@ -116,7 +116,7 @@ def test_a_padded_log_is_searched_compacted_and_replicated(tmp_path: Path, gap: 
             assert_sound(log, offsets)
             assert find_offset(log, NOW + 1) == (2 * gap, NOW + 1, 1)
             assert find_offset(log, -3) == (3 * gap, NOW + 2, 1)
-            assert RecordsEnd(log).search(0) == 3 * gap + 1
+            assert RecordsEnd(log).search_backwards(0) == 3 * gap + 1
             replica = open_log(None, tmp_path / name, compact=True, index_interval_bytes=0)
             replica.append_fetched(b"".join(data for _, data in batches_of(log)), now_ms=NOW)
             replica.close(clean=False)
@@ -141,9 +141,9 @@ def test_padding_expires_with_the_records_beside_it(tmp_path: Path) -> None:
 def test_an_emptied_batch_opens_no_transaction(tmp_path: Path, emptied_marker: bool) -> None:
     """The source's compaction may drop or empty the marker between two fetches of a mirror."""
     producer = {"producer_id": 7, "producer_epoch": 0, "transactional": True}
-    records = emptied(read_header(source(0, base_sequence=0, **producer)))
+    records = build_empty_batch(read_header(source(0, base_sequence=0, **producer)))
     if emptied_marker:
-        records += emptied(read_header(source(1, control=True, **producer)))
+        records += build_empty_batch(read_header(source(1, control=True, **producer)))
     records += source(2) + source(3, base_sequence=1, **producer)
     log = open_log(None, tmp_path / "t-0", compact=True)
     log.append_fetched(adopt(records), now_ms=NOW)

@@ -186,7 +186,7 @@ def _check(log: Log, told: Told, *, process_crash: bool) -> None:
     assert (state.batches[-1].last_sequence if state else -1) == last_sequence
     for offset in records:
         segment, position = log.position_of(offset)
-        found = next(header for _at, header in log.segments[segment].walk(position))
+        found = next(header for _at, header in log.segments[segment].walk_batches(position))
         assert found.base_offset <= offset <= found.last_offset
 
 

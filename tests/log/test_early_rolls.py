@@ -10,7 +10,7 @@ import pytest
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.log import Log
-from logeion.wire.batch import read_header, stamped_copy
+from logeion.wire.batch import copy_with_offset_and_epoch, read_header
 from logeion.wire.records import Record, build_batch
 
 MIB = 1 << 20
@@ -19,7 +19,7 @@ MIB = 1 << 20
 class SizedDisk(Files):
     free = 0
 
-    def space(self, path: str) -> tuple[int, int]:
+    def free_and_total_bytes(self, path: str) -> tuple[int, int]:
         return self.free, 1 << 40
 
 
@@ -33,7 +33,7 @@ def fill_log(directory: Path, free: int, configs: dict[str, str], mib: int, *, f
     for offset in range(mib * 4):
         batch = build_batch([Record(0, offset, b"key", bytes(250_000))])
         if follows:
-            log.append_fetched(stamped_copy(batch, offset, 0), now_ms=1)
+            log.append_fetched(copy_with_offset_and_epoch(batch, offset, 0), now_ms=1)
         else:
             log.append(batch, read_header(batch), epoch=0, now_ms=1)
     log.sync()

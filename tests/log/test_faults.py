@@ -103,7 +103,7 @@ def test_the_newest_timestamp_outlives_a_crash_though_its_index_entry_was_not_wr
     append(log, b"older", timestamp=1_000)
     log.close(clean=False)
     disk.crash_process()
-    assert open_log(disk).active.newest() == (9_000, 0)
+    assert open_log(disk).active_segment.max_timestamp_and_offset() == (9_000, 0)
 
 
 def test_a_failed_index_write_leaves_no_entry_behind(disk: MemoryDisk, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -114,13 +114,13 @@ def test_a_failed_index_write_leaves_no_entry_behind(disk: MemoryDisk, monkeypat
 
     def write_and_fail(self, fd, buffers, at):
         written = write_all(self, fd, buffers, at)
-        if fd == log.active.time_fd:
+        if fd == log.active_segment.time_fd:
             raise OSError(errno.ENOSPC, "full")
         return written
 
     monkeypatch.setattr(type(disk), "write_all", write_and_fail)
     append(log, b"second", timestamp=2_000)
-    assert log.store.sizes(".timeindex") == {0: 0}
+    assert log.store.sizes_by_base_offset(".timeindex") == {0: 0}
 
 
 def test_a_failed_sync_fences_the_log_for_good_and_the_directory_says_so(disk: MemoryDisk, log: Log) -> None:
@@ -229,7 +229,7 @@ def test_accept_cut_writes_a_copied_log_again_if_its_first_sync_fails(
 def test_accept_cut_keeps_what_lies_above_an_old_synced_end_if_a_power_cut_has_emptied_the_recovery_point(
     disk: MemoryDisk, log: Log
 ) -> None:
-    log.durability.raise_saved_end()
+    log.durability.advance_saved_synced_end()
     disk.names[f"{DIRECTORY}/{names.SYNCED_END}"].sync()
     append(log, b"second")
     log.sync()
@@ -253,8 +253,8 @@ def test_accept_cut_keeps_each_whole_batch_if_the_first_sync_after_a_process_cra
 
 def test_a_failed_sync_names_no_other_offset_than_the_marker_that_stays(disk: MemoryDisk, log: Log) -> None:
     disk.replace_file(f"{DIRECTORY}/{names.FAILED}", b'{"cause":"EIO","synced_end":0,"boot_id":"x"}', durable=True)
-    log.note_sync_failed(StorageError("cannot sync", LOG_FILE))
-    assert str(log.failed) == "cannot sync"
+    log.on_sync_failed(StorageError("cannot sync", LOG_FILE))
+    assert str(log.fatal_error) == "cannot sync"
 
 
 def test_a_follower_that_fails_to_begin_in_the_middle_of_a_batch_is_fenced(disk: MemoryDisk) -> None:
@@ -263,18 +263,18 @@ def test_a_follower_that_fails_to_begin_in_the_middle_of_a_batch_is_fenced(disk:
     disk.fail("write", "log-start", errno.ENOSPC)
     with pytest.raises(StorageError):
         follower.append_fetched(batch(b"deleted", b"kept")[0], now_ms=0)
-    assert follower.failed is not None
+    assert follower.fatal_error is not None
 
 
 def test_a_sync_that_fails_in_another_thread_fences_the_log_too(disk: MemoryDisk, log: Log) -> None:
     append(log, b"second")
-    handle = log.sync_handle()
+    handle = log.prepare_sync()
     assert handle is not None
     disk.fail("sync", ".log", errno.EIO)
     with pytest.raises(StorageError) as raised:
         handle.run()
-    log.note_sync_failed(raised.value)
-    assert log.failed is not None
+    log.on_sync_failed(raised.value)
+    assert log.fatal_error is not None
     with pytest.raises(StorageError):
         append(log, b"third")
 
@@ -299,22 +299,22 @@ def test_a_truncation_that_fails_half_way_ends_this_start_and_the_next_one_is_ri
 
 def test_what_is_appended_while_a_sync_runs_is_not_reported_by_it(disk: MemoryDisk, log: Log) -> None:
     append(log, b"second")
-    handle = log.sync_handle()
+    handle = log.prepare_sync()
     assert handle is not None
     append(log, b"third")
     handle.run()
-    assert log.note_synced(handle) == 2
+    assert log.on_synced(handle) == 2
     assert log.sync() == 3
 
 
 def test_a_truncation_during_a_sync_makes_its_report_worthless(disk: MemoryDisk, log: Log) -> None:
     append(log, b"second")
-    handle = log.sync_handle()
+    handle = log.prepare_sync()
     assert handle is not None
     log.truncate(1)
     append(log, b"other")
     handle.run()
-    assert log.note_synced(handle) == 1
+    assert log.on_synced(handle) == 1
 
 
 @pytest.mark.parametrize("name", ["7.log", "copy of 00000000000000000000.log", "00000000000000000000.index.old"])
@@ -365,7 +365,7 @@ def test_an_index_that_cannot_be_used_is_written_anew(disk: MemoryDisk, damage: 
     assert records_of(again) == expected
     for offset in expected:
         base, position = again.position_of(offset)
-        assert next(again.segments[base].walk(position))[1].base_offset == offset
+        assert next(again.segments[base].walk_batches(position))[1].base_offset == offset
     if damage in ("garbage", "missing", "unreadable"):
         assert any(warning.startswith((DIRECTORY.as_posix(), "cannot read")) for warning in again.warnings)
 
@@ -389,7 +389,7 @@ def test_damage_below_the_recovery_point_is_reported_after_a_host_crash_too(disk
     append(log, b"second")
     log.sync()
     log.durability.write_recovery_point(log.synced_end)
-    log.store.sync_names()
+    log.store.sync_directory()
     log.close(clean=False)
     disk.names[LOG_FILE].data[20] = 0
     disk.names[LOG_FILE].synced = disk.names[LOG_FILE].data[:30]
@@ -469,8 +469,8 @@ def test_a_segment_that_is_truncated_and_closed_at_the_recovery_point_keeps_its_
     for timestamp in (1000, 2000, 3000):
         append(log, b"v", timestamp=timestamp)
     log.sync()
-    log.raise_recovery_point()
+    log.advance_recovery_point()
     log.truncate(2)
     log.roll()
     disk.crash_host(content, "kept")
-    assert open_log(disk).segments[0].newest() == (2000, 1)
+    assert open_log(disk).segments[0].max_timestamp_and_offset() == (2000, 1)

@@ -30,7 +30,7 @@ def after_a_power_cut(config: LogConfig, *, rolled: bool, bit: int | None) -> Me
         log.sync()
     if not rolled:
         log.advance_high_watermark(3)
-    path, start = f"{DIRECTORY}/{log.active.name}.log", log.active.size - len(BATCH)
+    path, start = f"{DIRECTORY}/{log.active_segment.name}.log", log.active_segment.size - len(BATCH)
     disk.crash_host("kept", "kept")
     if bit is not None:
         fd, at = disk.open(path, os.O_RDWR), start + bit // 8

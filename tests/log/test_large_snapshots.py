@@ -21,7 +21,7 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
     monkeypatch.setattr("logeion.log.formats.producer_snapshot.PIECE_PRODUCERS", 3)
     log = open_log(MemoryDisk(), segment_bytes=1 << 20)
     log.become_leader(1)
-    log.producer_state.write_in_steps()
+    log.producer_state.enable_chunked_snapshots()
     for number in range(20):
         append(log, b"v", producer=(number % 10, 0, number // 10))
     settle(log)
@@ -31,7 +31,7 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
 def write_pieces(log: Log, most: int = 1000) -> None:
     for _ in range(most):
         if log.snapshots.pending:
-            log.snapshots.write_piece(log.segments)
+            log.snapshots.write_next_chunk(log.segments)
 
 
 def snapshot_files(log: Log) -> list[str]:
@@ -68,7 +68,7 @@ def test_deleted_segments_stay_until_a_snapshot_has_their_producers(log: Log) ->
     write_pieces(log, 6)
     disk.crash_process()
     log = open_log(disk)
-    log.producer_state.write_in_steps()
+    log.producer_state.enable_chunked_snapshots()
     log.apply_retention(NOW)
     assert list(log.segments) == [0, 20]
     write_pieces(log)
@@ -81,7 +81,7 @@ def test_deleted_segments_stay_until_a_snapshot_has_their_producers(log: Log) ->
 @pytest.mark.parametrize("full", [False, True])
 def test_a_snapshot_that_was_given_up_is_written_when_its_records_are_deleted(log: Log, full: bool) -> None:
     disk = log.store.files
-    log.snapshots.give_up()
+    log.snapshots.cancel_pending()
     if full:
         disk.fail("write", names.SNAPSHOT, errno.ENOSPC)
     log.delete_before(20)
@@ -93,12 +93,12 @@ def test_a_snapshot_that_was_given_up_is_written_when_its_records_are_deleted(lo
 
 def test_local_retention_on_a_full_disk_removes_the_segments_before_the_last_snapshot(log: Log) -> None:
     write_pieces(log)
-    log.set_tier("a" * 32)
+    log.set_tier_id("a" * 32)
     append(log, b"v")
     settle(log)
-    log.snapshots.give_up()
+    log.snapshots.cancel_pending()
     log.configure(replace(log.config, local_retention_bytes=0))
-    log.tier.permit(21)
+    log.tier.allow_local_delete_below(21)
     log.store.files.fail("write", names.TEMPORARY, errno.ENOSPC, times=100)
     log.apply_retention(NOW)
     assert list(log.segments) == [20, 21]

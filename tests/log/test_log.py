@@ -155,8 +155,8 @@ def test_gaps_and_old_epochs_of_a_producer_are_refused() -> None:
 def test_the_expected_sequence_is_no_duplicate_of_a_batch_from_before_the_producer_expired() -> None:
     replayed = ProducerStates()
     for offset, sequence in enumerate((0, 1, 2, 0)):
-        replayed.note(batch(b"v", producer=(9, 0, sequence))[1], offset, NOW)
-    assert replayed.check(batch(b"v", producer=(9, 0, 1))[1]) is None
+        replayed.apply_batch(batch(b"v", producer=(9, 0, sequence))[1], offset, NOW)
+    assert replayed.check_epoch_and_sequence(batch(b"v", producer=(9, 0, 1))[1]) is None
 
 
 def test_sequences_wrap_after_the_largest() -> None:
@@ -185,7 +185,7 @@ def test_a_snapshot_is_read_back_whole_and_a_reader_of_one_entry_a_producer_ends
     states = ProducerStates()
     for number in range(7):
         _view, header = batch(b"a", b"b", producer=(9, 1, 2 * number))
-        states.note(header, 10 * number, NOW)
+        states.apply_batch(header, 10 * number, NOW)
     data = states.encode_snapshot()
     assert ProducerStates.decode_snapshot(data).items() == states.items()
     assert len(data) == 10 + 5 * 46
@@ -340,15 +340,15 @@ def test_the_watermark_knows_its_place_in_the_file_and_never_falls() -> None:
     for number in range(4):
         append(log, b"%d" % number)
         sizes.append(log.size)
-    assert log.watermark.position() == (0, 0)
+    assert log.watermark.file_position() == (0, 0)
     for offset in range(1, 5):
         assert log.advance_high_watermark(offset)
-        assert log.watermark.position() == (0, sizes[offset])
+        assert log.watermark.file_position() == (0, sizes[offset])
     assert not log.advance_high_watermark(2)
     append(log, b"x" * 500)
     assert log.advance_high_watermark(99)
     assert log.high_watermark == 5
-    assert log.watermark.position() == (4, log.active.size)
+    assert log.watermark.file_position() == (4, log.active_segment.size)
 
 
 def test_retention_by_age_and_size_takes_whole_segments_below_the_watermark(disk: MemoryDisk) -> None:
@@ -424,10 +424,10 @@ def test_a_truncated_log_ends_where_it_was_cut_with_the_epochs_and_producers_of_
     disk.crash_process()
     again = open_log(disk)
     assert records_of(again) == {**expected, 12: b"new"}
-    assert again.epoch_end(2) == (2, 12)
-    assert again.epoch_end(5) == (2, 12)
-    assert again.epoch_end(7) == (7, 13)
-    assert again.epoch_end(8) == (-1, -1)
+    assert again.end_offset_for_epoch(2) == (2, 12)
+    assert again.end_offset_for_epoch(5) == (2, 12)
+    assert again.end_offset_for_epoch(7) == (7, 13)
+    assert again.end_offset_for_epoch(8) == (-1, -1)
 
 
 def test_truncating_into_a_batch_takes_the_whole_batch() -> None:
@@ -660,25 +660,25 @@ def test_flush_decides_when_a_sync_is_due() -> None:
     log = open_log(MemoryDisk())
     log.become_leader(0)
     append(log, b"a")
-    assert log.sync_due(NOW) and log.durable_end == 0
+    assert log.is_sync_due(NOW) and log.durable_end == 0
     log.sync()
-    assert not log.sync_due(NOW) and log.durable_end == 1
+    assert not log.is_sync_due(NOW) and log.durable_end == 1
     log.configure(LogConfig(flush="os"))
     append(log, b"b")
-    assert not log.sync_due(NOW) and log.durable_end == 2
+    assert not log.is_sync_due(NOW) and log.durable_end == 2
     log.roll()
-    assert log.sync_due(NOW)
-    handle = log.sync_handle()
+    assert log.is_sync_due(NOW)
+    handle = log.prepare_sync()
     assert handle is not None
     handle.run()
-    assert log.note_synced(handle) == 2
+    assert log.on_synced(handle) == 2
     log.configure(LogConfig(flush="interval", flush_ms=500, flush_messages=3))
     append(log, b"c")
-    assert log.sync_due(NOW)
-    assert not log.sync_due(NOW + 499)
-    assert log.sync_due(NOW + 500)
+    assert log.is_sync_due(NOW)
+    assert not log.is_sync_due(NOW + 499)
+    assert log.is_sync_due(NOW + 500)
     append(log, b"d", b"e")
-    assert log.sync_due(NOW + 501)
+    assert log.is_sync_due(NOW + 501)
 
 
 # Epochs --------------------------------------------------------------------------------------------------------------
@@ -686,14 +686,14 @@ def test_flush_decides_when_a_sync_is_due() -> None:
 
 def test_epochs_follow_kafkas_rules() -> None:
     cache = EpochCache()
-    assert cache.end_of(0, 10) == (-1, -1)
+    assert cache.end_offset_for(0, 10) == (-1, -1)
     assert cache.assign(2, 0) and not cache.assign(2, 5) and cache.assign(4, 6) and cache.assign(6, 6)
     assert cache.entries == [(2, 0), (6, 6)]
     assert cache.assign(9, 11)
-    assert cache.end_of(1, 20) == (1, 0)
-    assert cache.end_of(2, 20) == cache.end_of(5, 20) == (2, 6)
-    assert cache.end_of(9, 20) == (9, 20)
-    assert cache.end_of(10, 20) == (-1, -1)
+    assert cache.end_offset_for(1, 20) == (1, 0)
+    assert cache.end_offset_for(2, 20) == cache.end_offset_for(5, 20) == (2, 6)
+    assert cache.end_offset_for(9, 20) == (9, 20)
+    assert cache.end_offset_for(10, 20) == (-1, -1)
     assert EpochCache.decode(cache.encode()).entries == cache.entries
     assert cache.truncate_start(7) and cache.entries == [(6, 7), (9, 11)]
     assert cache.truncate_end(11) and cache.entries == [(6, 7)]
@@ -732,9 +732,9 @@ def test_a_walk_may_begin_while_a_dropped_one_closes_its_file(monkeypatch: pytes
     def close(fd: int) -> None:
         monkeypatch.undo()
         disk.close(fd)
-        others.append(closed.walk(0))
+        others.append(closed.walk_batches(0))
         next(others[0])
 
     monkeypatch.setattr(disk, "close", close)
-    next(closed.walk(0))
+    next(closed.walk_batches(0))
     assert [header.base_offset for _, header in others[0]] == [1]

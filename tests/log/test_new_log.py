@@ -11,7 +11,7 @@ import errno
 import pytest
 
 from logeion.log.formats import checkpoints, names
-from logeion.log.formats.epochs import EpochCache, extends
+from logeion.log.formats.epochs import EpochCache, is_append_only_change
 from logeion.log.log import Log
 from logeion.log.restart.opening import is_young
 from logeion.log.restart.snapshots import SLOW_BATCHES
@@ -55,7 +55,7 @@ def test_the_first_synced_record_survives_a_power_cut_together_with_its_topic_id
         disk.crash_process()
         log = open_log(disk)
     elif before == "a sync of the names":
-        log.store.sync_names()
+        log.store.sync_directory()
     log.become_leader(1)
     append(log, b"first")
     log.sync()
@@ -77,21 +77,21 @@ def rolled() -> tuple[MemoryDisk, Log]:
 
 def test_a_roll_and_its_recovery_point_sync_only_through_the_handle() -> None:
     disk, log = rolled()
-    handle = log.sync_handle()
+    handle = log.prepare_sync()
     assert synced(disk) == []
     handle.run()
     by_handle = synced(disk)
-    log.note_synced(handle)
+    log.on_synced(handle)
     assert synced(disk) == by_handle and not disk.exists(f"{DIRECTORY}/{names.ROLLED}")
     disk.crash_host("lost", "kept")
-    assert log.store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point).offset == 2
-    assert log.store.decoded(names.EPOCHS, EpochCache.decode).entries == [(1, 0)]
+    assert log.store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point).offset == 2
+    assert log.store.read_decoded(names.EPOCHS, EpochCache.decode).entries == [(1, 0)]
     assert log.store.read(names.METADATA, 100) == WHOLE
 
 
 def test_a_power_cut_that_keeps_only_the_second_segment_leaves_no_gap() -> None:
     disk, log = rolled()
-    disk.fdatasync(log.active.fd)
+    disk.fdatasync(log.active_segment.fd)
     disk.crash_host("lost", "kept")
     assert log.store.read(names.RECOVERY_POINT, 100) == b""
     assert open_log(disk).end_offset == 0
@@ -99,10 +99,10 @@ def test_a_power_cut_that_keeps_only_the_second_segment_leaves_no_gap() -> None:
 
 def test_the_recovery_point_waits_for_an_epoch_that_began_during_its_sync() -> None:
     disk, log = rolled()
-    handle = log.sync_handle()
+    handle = log.prepare_sync()
     handle.run()
     log.become_leader(2)
-    log.note_synced(handle)
+    log.on_synced(handle)
     assert log.durability.recovery_point == 0
     append(log, b"third")
     log.sync()
@@ -113,12 +113,12 @@ def test_the_recovery_point_waits_for_an_epoch_that_began_during_its_sync() -> N
 
 def test_the_recovery_point_does_not_pass_a_truncation_during_its_sync() -> None:
     _, log = rolled()
-    handle = log.sync_handle()
+    handle = log.prepare_sync()
     log.truncate(1)
     append(log, b"other")
     handle.run()
-    log.note_synced(handle)
-    assert log.store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point).offset == 0
+    log.on_synced(handle)
+    assert log.store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point).offset == 0
 
 
 @pytest.mark.parametrize("name", [names.EPOCHS, names.RECOVERY_POINT])
@@ -127,12 +127,12 @@ def test_a_small_file_that_cannot_be_synced_only_keeps_the_recovery_point_low(na
     disk.fail("sync", name, errno.EIO)
     with pytest.raises(StorageError, match=name):
         log.sync()
-    assert (log.failed, log.synced_end, log.durability.recovery_point) == (None, 2, 0)
+    assert (log.fatal_error, log.synced_end, log.durability.recovery_point) == (None, 2, 0)
     log.roll()
     log.sync()
     disk.crash_host("lost", "kept")
-    assert log.store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point).offset == 2
-    assert log.store.decoded(names.EPOCHS, EpochCache.decode).entries == [(1, 0)]
+    assert log.store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point).offset == 2
+    assert log.store.read_decoded(names.EPOCHS, EpochCache.decode).entries == [(1, 0)]
 
 
 def test_a_young_log_opens_and_begins_an_epoch_without_a_sync() -> None:
@@ -173,9 +173,9 @@ def test_a_topic_id_that_no_crash_has_torn_is_an_error(damaged: bytes) -> None:
 def test_epochs_that_are_half_written_in_place_are_never_taken_for_others(known: int) -> None:
     entries = [(epoch, 1234 * epoch) for epoch in range(known + 1)]
     old, new = EpochCache(entries[:-1]).encode(), EpochCache(entries).encode()
-    assert extends(new, old) == (known != 9), "the tenth entry moves all others by a digit"
-    assert not extends(old, new)
-    for written in range(len(new) if extends(new, old) else 0):
+    assert is_append_only_change(new, old) == (known != 9), "the tenth entry moves all others by a digit"
+    assert not is_append_only_change(old, new)
+    for written in range(len(new) if is_append_only_change(new, old) else 0):
         with contextlib.suppress(MalformedError):
             assert EpochCache.decode(new[:written] + old[written:]).entries == entries[:-1]
 

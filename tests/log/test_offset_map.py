@@ -44,9 +44,9 @@ def fill(latest: OffsetMap, hashes: list[tuple[int, int]]) -> bytes | None:
     header = read_header(build_batch([Record(BASE + index) for index in range(len(hashes))]))
     latest.begin_batch(header)
     for hashed in hashes:
-        latest.stage(*hashed, False)
+        latest.stage_key_hash(*hashed, False)
     latest.apply_staged(0, len(hashes))
-    return latest.read_marks(header)
+    return latest.read_keep_flags(header)
 
 
 def test_each_of_96_bits_tells_two_keys_apart() -> None:
@@ -60,5 +60,5 @@ def test_a_full_map_knows_the_last_record_of_each_key(keys: list[bytes]) -> None
     hashes = [latest.hash.hash_short(key) for key in keys]
     is_last = bytes(key not in keys[index + 1 :] for index, key in enumerate(keys))
     assert fill(latest, hashes) in (is_last, None)
-    assert bytes(not latest.has_newer(*hashed, place) for place, hashed in enumerate(hashes, BASE)) == is_last
-    assert latest.room == 0 and not latest.has_newer(*latest.hash.hash_short(b"other"), 0)
+    assert bytes(not latest.has_newer_record(*hashed, place) for place, hashed in enumerate(hashes, BASE)) == is_last
+    assert latest.room == 0 and not latest.has_newer_record(*latest.hash.hash_short(b"other"), 0)

@@ -30,7 +30,7 @@ def test_the_records_end_behind_the_last_one_that_is_not_aborted(steps):
         settle(log)
         expected = max(records.union(*undecided.values())) + 1
         assert search.offset >= expected
-        assert search.search(0) == expected and search.is_exact
+        assert search.search_backwards(0) == expected and search.is_exact
 
 
 def test_a_long_aborted_transaction_takes_several_calls_and_counts_until_its_marker_is_committed():
@@ -40,10 +40,10 @@ def test_a_long_aborted_transaction_takes_several_calls_and_counts_until_its_mar
         write(log, producer)
     settle(log)
     end(log, 1, False)
-    assert search.search(0) == HEADERS + 1
+    assert search.search_backwards(0) == HEADERS + 1
     settle(log)
-    assert 1 < search.search(0) < HEADERS and not search.is_exact
-    assert search.search(0) == 1
+    assert 1 < search.search_backwards(0) < HEADERS and not search.is_exact
+    assert search.search_backwards(0) == 1
 
 
 def test_a_search_without_an_index_gives_up_on_the_safe_side():
@@ -52,4 +52,4 @@ def test_a_search_without_an_index_gives_up_on_the_safe_side():
         write(log, 1)
     end(log, 1, True)
     settle(log)
-    assert RecordsEnd(log).search(0) == log.high_watermark
+    assert RecordsEnd(log).search_backwards(0) == log.high_watermark

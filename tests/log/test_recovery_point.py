@@ -60,7 +60,10 @@ def restart(disk: MemoryDisk) -> float:
     skipped = min(positions) / log.size
     log.advance_high_watermark(log.end_offset)
     assert (log.end_offset, len(log.producers), log.epochs.entries) == (330, 4, [(1, 0)])
-    assert (log.active.first_timestamp(), log.active.newest()) == (NOW, (NEWEST, NEWEST_AT))
+    assert (log.active_segment.first_timestamp(), log.active_segment.max_timestamp_and_offset()) == (
+        NOW,
+        (NEWEST, NEWEST_AT),
+    )
     assert [find_offset(log, NOW + delta)[0] for delta in (7, 320)] == [7, NEWEST_AT]
     log.close()
     assert verify(DIRECTORY, disk).problems == []
@@ -83,7 +86,7 @@ def test_a_start_after_a_power_cut_skips_the_records_below_the_recovery_point(cr
 @pytest.mark.parametrize("damage", ["zeros", "short", "missing"])
 def test_an_index_that_does_not_match_the_recovery_point_is_written_anew(suffix: str, damage: str) -> None:
     disk, log = filled()
-    name = log.active.name + suffix
+    name = log.active_segment.name + suffix
     data = log.store.read(name, 1 << 20)
     log.store.replace(name, data[:24] + bytes(24) + data[48:] if damage == "zeros" else data[:24], durable=True)
     if damage == "missing":
@@ -94,7 +97,7 @@ def test_an_index_that_does_not_match_the_recovery_point_is_written_anew(suffix:
 
 def test_the_indexes_of_an_earlier_release_are_not_trusted() -> None:
     disk, log = filled()
-    point = log.store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
+    point = log.store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
     earlier = {"offset": point.offset, "boot_id": point.boot_id, "version": 0}
     log.store.replace(names.RECOVERY_POINT, msgspec.json.encode(earlier), durable=True)
     disk.crash_host("lost", "kept")
@@ -105,7 +108,7 @@ def test_the_indexes_of_an_earlier_release_are_not_trusted() -> None:
 @pytest.mark.parametrize("offset", [150, 280, 300])
 def test_a_power_cut_brings_back_no_index_entry_of_truncated_records(offset: int, crash: tuple[str, str]) -> None:
     disk, log = filled()
-    disk.sync_all(str(DIRECTORY))
+    disk.sync_file_system(str(DIRECTORY))
     log.truncate(offset)
     grow(log, 330, size=700)
     disk.crash_host(*crash)
@@ -120,10 +123,10 @@ def test_a_roll_at_the_recovery_point_leaves_complete_indexes(rolls_first: bool,
     log.sync()
     if rolls_first:
         log.roll()
-    log.raise_recovery_point()
+    log.advance_recovery_point()
     log.roll()
     disk.crash_host(*crash)
-    assert leader(disk).segments[0].newest() == (NOW, 0)
+    assert leader(disk).segments[0].max_timestamp_and_offset() == (NOW, 0)
 
 
 @pytest.mark.parametrize("crash", HOST_CRASHES)
@@ -133,7 +136,7 @@ def test_a_snapshot_that_reached_the_disk_before_an_abort_does_not_hide_the_abor
     disk.trace.clear()
     log.producer_state.write_snapshot(3)
     assert not [step for step in disk.trace if step.startswith("sync")]
-    with log.store.reading(name := names.stem(3) + names.SNAPSHOT) as fd:
+    with log.store.open_for_reading(name := names.segment_stem(3) + names.SNAPSHOT) as fd:
         log.store.sync(fd, name)
     disk.crash_host(*crash)
     settle(log := leader(disk))
@@ -149,9 +152,9 @@ def test_an_abort_survives_a_failed_sync_of_its_index_and_a_process_crash(rolls:
         log.roll()
     disk.fail("sync", names.TXN_INDEX, errno.EIO)
     with pytest.raises(StorageError):
-        log.sync() if rolls else log.raise_recovery_point()
+        log.sync() if rolls else log.advance_recovery_point()
     disk.crash_process()
-    evicted = disk.names[log.store.path(names.stem(0) + names.TXN_INDEX)]
+    evicted = disk.names[log.store.path(names.segment_stem(0) + names.TXN_INDEX)]
     evicted.data[:] = bytes(len(evicted.data))
     settle(log := leader(disk))
     assert committed(log) == [2]
@@ -162,9 +165,9 @@ def test_an_abort_survives_a_failed_sync_of_its_index_whose_pages_are_dropped() 
     assert [write(log, 1), end(log, 1, False), write(log, -1), log.sync()] == [0, 1, 2, 3]
     log.roll()
     disk.fail("sync", names.TXN_INDEX, errno.EIO)
-    (handle := log.sync_handle()).run()
-    evicted = disk.names[log.store.path(names.stem(0) + names.TXN_INDEX)]
+    (handle := log.prepare_sync()).run()
+    evicted = disk.names[log.store.path(names.segment_stem(0) + names.TXN_INDEX)]
     written, evicted.data[:] = bytes(evicted.data), bytes(len(evicted.data))
     with pytest.raises(StorageError):
-        log.note_synced(handle)
+        log.on_synced(handle)
     assert any(written) and evicted.data == written

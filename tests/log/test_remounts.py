@@ -11,13 +11,13 @@ from logeion.log.disk.store import DamageError, Store
 from logeion.log.formats import names
 from logeion.log.log import Log
 from logeion.log.repair import mending
-from logeion.log.restart.opening import has_to_be_checked, is_young
+from logeion.log.restart.opening import is_young, needs_slow_recovery
 from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.world import DIRECTORY, NOW, append, records_of
 
 pytestmark = pytest.mark.second_tier
 
-SEGMENT = f"{DIRECTORY}/{names.stem(0)}{names.LOG}"
+SEGMENT = f"{DIRECTORY}/{names.segment_stem(0)}{names.LOG}"
 SYNCED = [b"first", b"second", b"third"]
 
 
@@ -36,7 +36,7 @@ def fill_volume(flush: str = "ack", *, has_id: bool = True) -> tuple[MemoryDisk,
     for value in SYNCED:
         append(log, value)
     log.advance_high_watermark(log.sync())
-    disk.sync_all(str(DIRECTORY))
+    disk.sync_file_system(str(DIRECTORY))
     return disk, log
 
 
@@ -45,14 +45,14 @@ def fill_volume(flush: str = "ack", *, has_id: bool = True) -> tuple[MemoryDisk,
 @pytest.mark.parametrize("arrived", [0, 30, 100], ids=["nothing", "half a header", "half a batch"])
 def test_zeros_in_place_of_an_unacknowledged_batch_are_truncated(arrived: int, has_id: bool, replicated: bool) -> None:
     disk, log = fill_volume(has_id=has_id)
-    at = log.active.size + arrived
+    at = log.active_segment.size + arrived
     append(log, b"x" * 200)
-    disk.names[SEGMENT].write(at, bytes(log.active.size - at))
+    disk.names[SEGMENT].write(at, bytes(log.active_segment.size - at))
     disk.crash_host("kept", "kept")
     log = open_on(disk, replicated=replicated)
     append(log, b"next")
     assert list(records_of(log).values()) == [*SYNCED, b"next"]
-    assert not has_to_be_checked(disk, str(DIRECTORY))
+    assert not needs_slow_recovery(disk, str(DIRECTORY))
 
 
 @pytest.mark.parametrize("replicated", [False, True])
@@ -84,7 +84,7 @@ def test_a_flipped_bit_in_an_acknowledged_record_is_refused_until_the_loss_is_ac
 def test_zeros_in_place_of_acknowledged_records_are_refused(has_id: bool) -> None:
     disk, log = fill_volume(has_id=has_id)
     at = log.position_of(2)[1]
-    disk.names[SEGMENT].write(at, bytes(log.active.size - at))
+    disk.names[SEGMENT].write(at, bytes(log.active_segment.size - at))
     disk.crash_host("kept", "kept")
     with pytest.raises(DamageError):
         open_on(disk)
@@ -94,7 +94,7 @@ def test_zeros_in_place_of_acknowledged_records_are_refused(has_id: bool) -> Non
 @pytest.mark.parametrize("rebooted", [False, True])
 def test_damage_below_the_synced_end_is_refused(rebooted: bool, replicated: bool) -> None:
     disk, log = fill_volume("interval")
-    log.durability.raise_saved_end()
+    log.durability.advance_saved_synced_end()
     disk.device.is_remote = not rebooted
     disk.crash_host("kept", "kept")
     disk.names[SEGMENT].data[-3] ^= 1
@@ -117,17 +117,17 @@ def test_a_log_of_an_earlier_release_gets_the_mount_id_at_its_first_start_with_r
     disk.fail("write", names.RECOVERY_POINT, errno.ENOSPC)
     for _ in range(2):
         disk.crash_process()
-        assert not has_to_be_checked(disk, str(DIRECTORY)) and not is_young(disk, str(DIRECTORY))
+        assert not needs_slow_recovery(disk, str(DIRECTORY)) and not is_young(disk, str(DIRECTORY))
         open_on(disk)
     disk.crash_host("lost", "lost")
-    assert has_to_be_checked(disk, str(DIRECTORY))
+    assert needs_slow_recovery(disk, str(DIRECTORY))
 
 
 @pytest.mark.parametrize("rebooted", [False, True])
 @pytest.mark.parametrize("copied", [30, 65], ids=["half a header", "half a batch"])
 def test_a_copy_of_a_running_log_may_end_inside_a_batch(copied: int, rebooted: bool) -> None:
     disk, log = fill_volume()
-    log.durability.raise_saved_end()
+    log.durability.advance_saved_synced_end()
     disk.names[SEGMENT].cut(log.position_of(2)[1] + copied)
     disk.device.is_remote = not rebooted
     disk.crash_host("kept", "kept")
@@ -138,7 +138,7 @@ def test_a_copy_of_a_running_log_may_end_inside_a_batch(copied: int, rebooted: b
 @pytest.mark.parametrize("offset", range(len(SYNCED)))
 def test_a_wrong_length_of_a_synced_batch_is_not_taken_for_the_end_of_a_copy(offset: int, rebooted: bool) -> None:
     disk, log = fill_volume()
-    log.durability.raise_saved_end()
+    log.durability.advance_saved_synced_end()
     at = log.position_of(offset)[1]
     disk.device.is_remote = not rebooted
     disk.crash_host("kept", "kept")

@@ -76,7 +76,7 @@ def test_a_crash_leaves_a_prefix_of_the_old_log_or_the_new_log(base: int, end: i
 
 def test_a_start_that_completes_a_reset_may_crash_too() -> None:
     log = filled(interrupted := MemoryDisk(), 3, 8)
-    interrupted.fail("create", names.stem(2), errno.EIO)
+    interrupted.fail("create", names.segment_stem(2), errno.EIO)
     with pytest.raises(StorageError):
         log.reset(2)
     interrupted.heal()
@@ -100,6 +100,6 @@ def test_a_first_segment_that_is_lost_after_a_reset_is_damage() -> None:
     append(log, b"new")
     log.roll()
     log.close()
-    disk.unlink(f"{DIRECTORY}/{names.stem(4)}{names.LOG}")
+    disk.unlink(f"{DIRECTORY}/{names.segment_stem(4)}{names.LOG}")
     with pytest.raises(DamageError, match="the segment is missing"):
         replica(disk)

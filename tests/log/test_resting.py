@@ -26,11 +26,11 @@ def test_a_log_rests_once_it_is_idle_and_wakes_by_itself(tmp_path: Path) -> None
     log = opened(tmp_path / "orders-0", files)
     log.become_leader(0)
     append(log, b"a")
-    assert not log.rest()  # it was just used
-    assert not log.rest()  # a record waits for a sync
+    assert not log.close_files_if_idle()  # it was just used
+    assert not log.close_files_if_idle()  # a record waits for a sync
     log.sync()
-    assert not log.rest()
-    assert log.rest() and not files._open
+    assert not log.close_files_if_idle()
+    assert log.close_files_if_idle() and not files._open
     assert records_of(log) == {0: b"a"}  # readers need no lock
     woken: list[str] = []
     log.lock.on_wake = lambda: woken.append("orders-0")
@@ -44,7 +44,7 @@ def test_a_log_that_another_process_has_led_meanwhile_is_not_written_to(tmp_path
     log = opened(tmp_path / "orders-0", OwnFiles(), "os")
     log.become_leader(0)
     append(log, b"a")
-    assert not log.rest() and log.rest()
+    assert not log.close_files_if_idle() and log.close_files_if_idle()
     other = opened(tmp_path / "orders-0", OwnFiles(), "os")
     with pytest.raises(StorageError, match="in use by another process"):
         append(log, b"b")
@@ -52,7 +52,7 @@ def test_a_log_that_another_process_has_led_meanwhile_is_not_written_to(tmp_path
     other.close()
     with pytest.raises(StorageError, match="changed by another process"):
         append(log, b"b")
-    assert log.resting and log.failed is None
+    assert log.is_suspended and log.fatal_error is None
 
 
 def test_a_log_at_rest_is_closed_without_a_write_and_opens_whole(tmp_path: Path) -> None:
@@ -60,7 +60,7 @@ def test_a_log_at_rest_is_closed_without_a_write_and_opens_whole(tmp_path: Path)
     log.become_leader(3)
     append(log, b"a")
     log.sync()
-    assert not log.rest() and log.rest()
+    assert not log.close_files_if_idle() and log.close_files_if_idle()
     before = {path.name: path.stat().st_mtime_ns for path in (tmp_path / "orders-0").iterdir()}
     log.close()
     assert before == {path.name: path.stat().st_mtime_ns for path in (tmp_path / "orders-0").iterdir()}
@@ -74,14 +74,14 @@ def test_open_logs_are_limited_and_those_in_use_stay(tmp_path: Path) -> None:
     logs = [opened(tmp_path / f"orders-{number}", files, "os") for number in range(10)]
     for log in logs:
         log.become_leader(0)
-        log.lock.on_wake = partial(open_logs.opened, log)
+        log.lock.on_wake = partial(open_logs.on_log_opened, log)
         log.lock.on_wake()
         append(logs[0], b"busy")
-    assert len(open_logs._open) <= 4 and not logs[0].resting
-    assert [log for log in logs if not log.resting and log not in open_logs._open] == []
+    assert len(open_logs._open) <= 4 and not logs[0].is_suspended
+    assert [log for log in logs if not log.is_suspended and log not in open_logs._open] == []
     for log in logs:
         log.lock.on_wake = None
-        open_logs.closed(log)
+        open_logs.on_log_closed(log)
         log.close()
     assert not files._open and not open_logs._open
 
@@ -91,14 +91,14 @@ def test_a_log_that_cannot_wake_to_be_cut_is_not_given_up(tmp_path: Path) -> Non
     log.become_leader(0)
     for value in (b"a", b"b"):
         append(log, value)
-    assert not log.rest() and log.rest()
+    assert not log.close_files_if_idle() and log.close_files_if_idle()
     other = OwnFiles()
     other.lock(log.store.path(LOCK))
     for cut in (log.truncate, log.reset):
         with pytest.raises(StorageError, match="in use by another process"):
             cut(1)
-    assert log.failed is None
-    other.release()
+    assert log.fatal_error is None
+    other.close_all()
     log.truncate(1)
     assert records_of(log) == {0: b"a"}
     log.close()
@@ -110,10 +110,10 @@ def test_what_is_left_of_an_ended_actor_touches_no_file_of_another_one(tmp_path:
     log.become_leader(0)
     append(log, b"a")
     log.roll()
-    walk = log.segments[0].walk(0)  # a compaction that is under way
+    walk = log.segments[0].walk_batches(0)  # a compaction that is under way
     next(walk)
     before = len(ended._open)
-    ended.release()
+    ended.close_all()
     theirs = [neighbour.open(str(tmp_path / "theirs"), os.O_RDWR | os.O_CREAT) for _ in range(before)]
     walk.close()  # as Python does when it throws the generator away
     for fd in theirs:
@@ -121,8 +121,8 @@ def test_what_is_left_of_an_ended_actor_touches_no_file_of_another_one(tmp_path:
     ended.unlink(str(tmp_path / "theirs"))
     assert (tmp_path / "theirs").exists()
     with pytest.raises(StorageError, match="the actor of these files has ended"):
-        log.sync_handle(everything=True)
-    neighbour.release()
+        log.prepare_sync(everything=True)
+    neighbour.close_all()
 
 
 @pytest.mark.parametrize("size", [0, 100, 4_096, 4_097])

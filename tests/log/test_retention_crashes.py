@@ -64,7 +64,7 @@ def test_a_retry_of_a_removed_batch_is_not_stored_again(cause: str, has_snapshot
                 log.apply_retention(NOW + 100)
             else:
                 log.delete_before(3)
-                log.retention.free_now()
+                log.retention.free_space_now()
         except Crash:
             done = False
         for crash in HOST_CRASHES:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.log.checks.scrub import sound_batches
+from logeion.log.checks.scrub import read_intact_batches
 from logeion.log.checks.survey import Survey
 from logeion.log.config import LogConfig
 from logeion.log.formats import txn_index
@@ -19,12 +19,12 @@ def test_a_flipped_bit_in_any_byte_of_a_segment_or_an_index_is_found() -> None:
         append(log, b"value", timestamp=NOW + number)
     log.close()
     disk.names[f"{DIRECTORY}/{12:020d}.snapshot"].data.clear()  # as after a power cut
-    assert not mending.scrubbed(log.store, log.config).finding
+    assert not mending.scrub_whole_log(log.store, log.config).first_damage_message
     for name in [name for name in disk.names if name.endswith((".log", "index"))]:
         data = disk.names[name].data
         for at in range(len(data)):
             data[at] ^= 1 << at % 8
-            assert mending.scrubbed(log.store, log.config).finding, (name, at)
+            assert mending.scrub_whole_log(log.store, log.config).first_damage_message, (name, at)
             data[at] ^= 1 << at % 8
 
 
@@ -35,7 +35,7 @@ def test_the_gaps_of_compaction_are_no_damage_even_after_the_policy_has_changed(
         end(log, 1, number % 3 > 0)
         log.advance_high_watermark(log.sync())
         compact(log, NOW + number * 20)
-        assert not mending.scrubbed(log.store, LogConfig(), replicated=True).finding
+        assert not mending.scrub_whole_log(log.store, LogConfig(), replicated=True).first_damage_message
     assert Survey(log.store, LogConfig()).is_compacted(0)
 
 
@@ -47,7 +47,7 @@ def test_a_wrong_index_of_aborted_transactions_is_written_again() -> None:
     log.close()
     sound = disk.read_file(INDEX, txn_index.ENTRY.size)
     disk.names[INDEX].data[9] ^= 2
-    mending.finish(mending.scrubbed(log.store, log.config))
+    mending.finish_repair(mending.scrub_whole_log(log.store, log.config))
     open_log(disk)
     assert disk.read_file(INDEX, txn_index.ENTRY.size) == sound
 
@@ -58,7 +58,12 @@ def test_a_hole_is_not_filled_with_the_batches_of_another_leader_epoch() -> None
     for log in (mine, same, other) * 3:
         append(log, b"value")
     disk.names[f"{DIRECTORY}/{0:020d}.log"].data[30] ^= 1
-    scrub = mending.scrubbed(mine.store, mine.config)
+    scrub = mending.scrub_whole_log(mine.store, mine.config)
     patch = mending.Patch(scrub.survey, scrub.holes[0])
     for peer, taken in ((other, False), (same, True)):
-        assert patch.add(sound_batches(Survey(peer.store, peer.config), 0, 1), committed=3, sparse=False) == taken
+        assert (
+            patch.add_peer_batches(
+                read_intact_batches(Survey(peer.store, peer.config), 0, 1), committed=3, sparse=False
+            )
+            == taken
+        )

@@ -49,7 +49,7 @@ def expire_tombstones(log: Log) -> set[bytes | None]:
 @CUTS
 def test_a_key_that_is_deleted_after_a_cut_stays_deleted(cut, offset: int) -> None:
     log = fill_and_compact(disk := MemoryDisk())
-    log.store.files.sync_all(str(DIRECTORY))
+    log.store.files.sync_file_system(str(DIRECTORY))
     cut(log, offset)
     delete_key(log)
     append(log, *[b"new"] * END)
@@ -103,19 +103,19 @@ def test_a_segment_that_is_lost_after_a_cut_is_not_taken_for_compaction(cut, off
     for _ in range(3):
         append(log, b"new")
         settle(log)
-    log.store.unlink(names.stem(offset + 1) + names.LOG)
-    assert [hole.start for hole in mending.scrubbed(log.store, log.config).holes] == [offset + 1]
+    log.store.unlink(names.segment_stem(offset + 1) + names.LOG)
+    assert [hole.start for hole in mending.scrub_whole_log(log.store, log.config).holes] == [offset + 1]
 
 
 def test_a_start_lowers_a_recovery_point_above_the_end() -> None:
     log = open_log(disk := MemoryDisk())
     log.become_leader(1)
     append(log, b"kept")
-    size = log.active.size
+    size = log.active_segment.size
     append(log, b"removed")
     log.close()
-    disk.names[log.store.path(log.active.name + names.LOG)].cut(size)
-    disk.sync_all(str(DIRECTORY))
+    disk.names[log.store.path(log.active_segment.name + names.LOG)].cut(size)
+    disk.sync_file_system(str(DIRECTORY))
     append(open_log(disk), b"never synced")
     disk.crash_host("zeroed", "kept")
     assert records_of(open_log(disk)) == {0: b"kept"}
@@ -127,8 +127,8 @@ def test_a_truncation_syncs_the_synced_end_that_a_killed_process_has_lowered() -
     append(log, b"kept")
     append(log, b"removed")
     log.sync()
-    log.durability.raise_saved_end()
-    disk.sync_all(str(DIRECTORY))
+    log.durability.advance_saved_synced_end()
+    disk.sync_file_system(str(DIRECTORY))
     disk.names[log.store.path(names.SYNCED_END)].write(0, checkpoints.encode_synced_end(1))
     disk.crash_process()
     log = open_log(disk)
@@ -143,7 +143,7 @@ def test_a_power_cut_does_not_bring_back_the_checkpoint_that_a_start_has_dropped
     log.reset(0)
     log.store.replace(names.CLEANER, checkpoints.encode_offset(END), durable=True)
     log.store.replace(names.GAPS_END, checkpoints.encode_synced_end(END), durable=True)
-    disk.sync_all(str(DIRECTORY))
+    disk.sync_file_system(str(DIRECTORY))
     disk.crash_process()
     delete_key(log := open_compacted(disk))
     append(log, *[b"new"] * END)
@@ -155,7 +155,7 @@ def test_a_power_cut_does_not_bring_back_the_checkpoint_that_a_start_has_dropped
 
 def test_a_start_syncs_the_checkpoint_that_a_killed_truncation_has_dropped(monkeypatch) -> None:
     log = fill_and_compact(disk := MemoryDisk())
-    disk.sync_all(str(DIRECTORY))
+    disk.sync_file_system(str(DIRECTORY))
     rename = disk.rename
 
     def rename_and_die(source, target):

@@ -197,7 +197,7 @@ class LogMachine(RuleBasedStateMachine):
     def shows_a_reader_what_lies_below_the_watermark(self) -> None:
         if not hasattr(self, "log"):
             return
-        segment, position = self.log.watermark.position()
+        segment, position = self.log.watermark.file_position()
         offset = self.log.start_offset
         seen: dict[int, bytes | None] = {}
         while True:

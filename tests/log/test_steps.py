@@ -9,15 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from logeion.log.cleaner.compacted_batch import rebuilt
+from logeion.log.cleaner.compacted_batch import rebuild_batch
 from logeion.log.cleaner.compaction import compaction
 from logeion.log.formats import names
 from logeion.log.log import Log
-from logeion.log.reading.lookup import search
+from logeion.log.reading.lookup import find_offset_by_timestamp
 from logeion.log.steps import Aside, Claim, finish
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.record_walk import PAGE_BYTES, PAGE_ITEMS
-from logeion.wire.records import Record, batch_records, build_batch
+from logeion.wire.records import Record, build_batch, decode_batch_records
 from tests.log.disk import MemoryDisk
 from tests.log.test_compaction import _log
 from tests.log.world import NOW, append, batches_of, compact, find_offset, records_of, settle
@@ -30,7 +30,9 @@ def put(log: Log, batch: bytes) -> None:
 
 def table(log: Log) -> dict[bytes | None, bytes]:
     """What a reader of the whole log ends up with."""
-    last = {r.key: r.value for header, data in batches_of(log) for r in batch_records(data, header, max_bytes=2**24)}
+    last = {
+        r.key: r.value for header, data in batches_of(log) for r in decode_batch_records(data, header, max_bytes=2**24)
+    }
     return {key: value for key, value in last.items() if value is not None}
 
 
@@ -39,7 +41,7 @@ def test_a_thinned_batch_equals_a_new_one(records: list[Record], chance: random.
     kept = [record for record in records if chance.random() < 0.5] or records
     batch = memoryview(build_batch(records))
     made = finish(
-        rebuilt(bytes(record in kept for record in records), horizon, read_header(batch), batch[HEADER_SIZE:])
+        rebuild_batch(bytes(record in kept for record in records), horizon, read_header(batch), batch[HEADER_SIZE:])
     )
     assert made == build_batch(kept, base_offset=0, last_offset=len(records) - 1, delete_horizon_ms=horizon)
 
@@ -129,7 +131,7 @@ def test_a_search_goes_on_after_its_segments_were_replaced_or_deleted(timestamp:
     for number in range(31):
         append(log, b"v", timestamp=NOW + number)
     settle(log)
-    steps = search(log, timestamp)
+    steps = find_offset_by_timestamp(log, timestamp)
     for _ in range(taken):
         next(steps)
     compact(log, NOW)
@@ -167,7 +169,9 @@ def test_a_batch_of_many_pages_and_windows_keeps_the_last_record_of_each_key() -
     compact(log, NOW)
     last = {record.key: record for record in records}
     ((header, data),) = batches_of(log)
-    assert batch_records(data, header, max_bytes=2**22) == [record for record in records if last[record.key] is record]
+    assert decode_batch_records(data, header, max_bytes=2**22) == [
+        record for record in records if last[record.key] is record
+    ]
 
 
 @pytest.mark.parametrize(
@@ -175,7 +179,7 @@ def test_a_batch_of_many_pages_and_windows_keeps_the_last_record_of_each_key() -
 )
 def test_a_huge_record_is_copied_in_many_steps(huge: Record) -> None:
     batch = memoryview(build_batch([Record(0, NOW, b"k", b""), huge]))
-    assert len(list(rebuilt(b"\0\1", None, read_header(batch), batch[HEADER_SIZE:]))) >= 20
+    assert len(list(rebuild_batch(b"\0\1", None, read_header(batch), batch[HEADER_SIZE:]))) >= 20
 
 
 @pytest.mark.parametrize("claims", [1, 2])

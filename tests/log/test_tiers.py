@@ -52,7 +52,7 @@ def filled(disk: MemoryDisk, tier_id: str = "a", *, first_ms: int = NOW) -> Log:
 
 
 def offload(log: Log, offset: int = 4) -> Log:
-    log.tier.permit(offset)
+    log.tier.allow_local_delete_below(offset)
     log.apply_retention(NOW)
     return log
 
@@ -71,10 +71,10 @@ def jump(log: Log, offset: int, log_start: int) -> None:
 
 def test_local_retention_removes_only_whole_segments_that_the_store_has() -> None:
     log = filled(MemoryDisk())
-    assert log.retention.local_due(CONFIG, NOW) == 6
+    assert log.retention.target_local_start(CONFIG, NOW) == 6
     assert not log.retention.is_due(CONFIG, NOW)
     assert log.apply_retention(NOW) == 0
-    log.tier.permit(5)
+    log.tier.allow_local_delete_below(5)
     configure(log, file_delete_delay_ms=10)
     assert log.retention.is_due(CONFIG, NOW)
     log.apply_retention(NOW)
@@ -86,10 +86,10 @@ def test_local_retention_removes_only_whole_segments_that_the_store_has() -> Non
         log.position_of(3)
 
 
-@pytest.mark.parametrize("void", [lambda log: log.truncate(7), lambda log: log.set_tier("b")])
+@pytest.mark.parametrize("void", [lambda log: log.truncate(7), lambda log: log.set_tier_id("b")])
 def test_a_permission_ends_with_the_history_that_it_was_for(void: Callable[[Log], None]) -> None:
     log = filled(MemoryDisk())
-    log.tier.permit(6)
+    log.tier.allow_local_delete_below(6)
     void(log)
     assert log.apply_retention(NOW) == 0
 
@@ -102,8 +102,8 @@ STEPS: dict[str, tuple[Callable[[Log], object], tuple[int, int, int]]] = {
     "reset": (lambda log: log.reset(5), (5, 5, 5)),
     "jump ahead": (lambda log: jump(log, 20, 2), (2, 20, 20)),
     "jump back": (lambda log: jump(log, 2, 0), (0, 2, 2)),
-    "switch off": (lambda log: log.set_tier(""), (4, 4, 8)),
-    "new tier id": (lambda log: log.set_tier("b"), (4, 4, 8)),
+    "switch off": (lambda log: log.set_tier_id(""), (4, 4, 8)),
+    "new tier id": (lambda log: log.set_tier_id("b"), (4, 4, 8)),
 }
 
 
@@ -128,7 +128,7 @@ def test_a_crash_at_any_step_leaves_the_log_as_before_or_as_after(name: str) -> 
             if (image := (left.image(), len(allowed))) in seen:
                 continue
             seen.add(image)
-            extent = LogAtRest(DIRECTORY, left).extent()
+            extent = LogAtRest(DIRECTORY, left).read_extent()
             log = opened(left, None)
             start, local, end = offsets(log)
             assert (start, local, end) in allowed, (steps, crash)
@@ -155,7 +155,7 @@ def test_any_small_file_may_be_lost(name: str, content: bytes | None, accepted: 
         if content:
             log.store.replace(lost, content, durable=True)
     if name == names.TIER:
-        assert name in mending.scrubbed(log.store, CONFIG).finding
+        assert name in mending.scrub_whole_log(log.store, CONFIG).first_damage_message
         assert [problem.path for problem in verify(DIRECTORY, disk).problems] == [log.store.path(name)]
     if accepted:
         assert mending.accept_loss(log.store, LogConfig()) == []
@@ -163,7 +163,7 @@ def test_any_small_file_may_be_lost(name: str, content: bytes | None, accepted: 
     log = opened(disk)
     assert (offsets(log), log.epochs.entries, log.tier_id) == ((1, 4, 8), EPOCHS, "a")
     assert append(log, b"y", producer=EARLY).first_offset == 1
-    assert not mending.scrubbed(log.store, CONFIG).finding
+    assert not mending.scrub_whole_log(log.store, CONFIG).first_damage_message
 
 
 def test_the_log_start_comes_from_no_segment_and_no_file_without_a_crc() -> None:
@@ -185,7 +185,7 @@ def test_a_lost_first_segment_is_damage_and_costs_no_remote_record() -> None:
     offload(filled(disk)).close()
     report, store = verify(DIRECTORY, disk), Store(disk, str(DIRECTORY))
     assert (report.problems, report.notes) == ([], ["offsets 1 to 3 are only in the store, and were not checked"])
-    store.unlink(names.stem(4) + names.LOG)
+    store.unlink(names.segment_stem(4) + names.LOG)
     assert verify(DIRECTORY, disk).problems
     for replicated in (True, False):
         with pytest.raises(DamageError, match="missing"):
@@ -197,16 +197,16 @@ def test_a_lost_first_segment_is_damage_and_costs_no_remote_record() -> None:
 def test_a_release_without_tiers_refuses_the_log_only_while_it_is_tiered() -> None:
     log = filled(MemoryDisk(), "")
     before = log.store.read(names.STATE, 100)
-    log.set_tier("a")
+    log.set_tier_id("a")
     assert names.looks_like_segment(names.TIER)
     assert log.store.read(names.TIER, 1000)
-    log.set_tier("")
+    log.set_tier_id("")
     assert (log.store.read(names.STATE, 100), log.store.read(names.TIER, 1000)) == (before, None)
 
 
 def test_a_cut_at_the_local_start_keeps_producers_and_epochs() -> None:
     log = offload(filled(MemoryDisk()))
-    log.store.replace(names.stem(4) + names.SNAPSHOT, b"", durable=False)
+    log.store.replace(names.segment_stem(4) + names.SNAPSHOT, b"", durable=False)
     log.truncate(4)
     assert (offsets(log), log.epochs.entries, 7 in log.producers) == ((1, 4, 4), EPOCHS[:2], True)
 
@@ -228,8 +228,8 @@ def test_a_transaction_may_begin_below_the_local_start() -> None:
     follower.append_fetched(batches_of(leader)[1][1], now_ms=NOW)
     assert (follower.last_stable_offset, follower.watermark.stable_position()) == (0, (1, 0))
     end_transaction(follower, 9, commit=False)
-    assert [abort[:3] for abort in follower.aborts.ending_from(0)] == [(9, 0, 2)]
-    assert not mending.scrubbed(follower.store, CONFIG).finding
+    assert [abort[:3] for abort in follower.aborts.read_aborts_from(0)] == [(9, 0, 2)]
+    assert not mending.scrub_whole_log(follower.store, CONFIG).first_damage_message
 
 
 def test_a_torn_snapshot_is_made_again() -> None:
@@ -238,7 +238,7 @@ def test_a_torn_snapshot_is_made_again() -> None:
     log.roll()
     append(log, b"z", producer=(9, 0, 0))
     for base in (4, 6, 9):
-        log.store.replace(names.stem(base) + names.SNAPSHOT, bytes(10), durable=False)
+        log.store.replace(names.segment_stem(base) + names.SNAPSHOT, bytes(10), durable=False)
     assert ProducerStates.decode_snapshot(snapshot_at(log.store, 9, NOW)).items() == log.producers.items()[:2]
     with pytest.raises(StorageError, match="no segment begins at offset 2"):
         snapshot_at(log.store, 2, NOW)
@@ -281,7 +281,7 @@ def test_a_quiet_segment_is_closed_in_time_also_after_a_restart(setting: dict[st
         assert not log.retention.is_due(replace(log.config, remote_log_copy_disable=True), began + 100)
         assert log.retention.is_due(log.config, began + 100)
         log.apply_retention(began + 100)
-        assert log.active.base == log.end_offset
+        assert log.active_segment.base == log.end_offset
         append(log, b"an old record closes no segment early", timestamp=1)
 
 
@@ -310,7 +310,7 @@ def test_a_log_is_compacted_only_after_its_tier_id_has_ended() -> None:
     log = filled(MemoryDisk())
     configure(log, compact=True, min_cleanable_dirty_ratio=0.0)
     assert compact(log, NOW) == 0
-    log.set_tier("")
+    log.set_tier_id("")
     assert compact(log, NOW) > 0
 
 
@@ -334,10 +334,10 @@ def test_a_log_whose_reset_was_interrupted_does_not_count_as_gone() -> None:
     for steps in count():
         disk = MemoryDisk()
         log = filled(disk)
-        held.note(log.store, (TOPIC_ID, 0))
+        held.write_held_file(log.store, (TOPIC_ID, 0))
         disk.crash_at = disk.steps + steps
         try:
             log.reset(0)
             break
         except Crash:
-            assert not held.is_gone(Store(disk.fork(), str(DIRECTORY)), (TOPIC_ID, 0)), steps
+            assert not held.is_log_lost(Store(disk.fork(), str(DIRECTORY)), (TOPIC_ID, 0)), steps

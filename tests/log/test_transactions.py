@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.log.checks.dump import dump
+from logeion.log.checks.dump import dump_batches
 from logeion.log.checks.verify import verify
 from logeion.log.formats import txn_index
 from logeion.log.formats.txn_index import Ended
@@ -77,11 +77,11 @@ def view_of(log: Log) -> LogView:
 
 
 def aborted_in(log: Log, view: LogView, piece: ByteRange) -> list[Ended] | None:
-    return view.aborted(
+    return view.aborted_transactions(
         piece,
         last_stable=log.last_stable_offset,
         last_abort=log.aborts.last_offset,
-        end_segment=log.watermark.position()[0],
+        end_segment=log.watermark.file_position()[0],
     )
 
 
@@ -155,7 +155,7 @@ def test_an_open_transaction_outlives_its_records_and_the_expiry_of_producers() 
     settle(log)
     assert (log.start_offset, log.last_stable_offset, log.high_watermark) == (1, 1, 2)
     after_restart = ProducerStates.decode_snapshot(log.producers.encode_snapshot())
-    assert after_restart.first_open() == 0
+    assert after_restart.first_open_txn_offset() == 0
 
 
 @pytest.mark.parametrize("in_sync", [True, False])
@@ -192,7 +192,7 @@ def test_verify_finds_a_wrong_index_and_a_start_writes_it_again(damage: bytes, d
     assert [write(log, 1), end(log, 1, True), write(log, 1), end(log, 1, False), write(log, 2)] == [0, 1, 2, 3, 4]
     log.roll()
     log.close()
-    assert [row.get("marker") for row in dump(DIRECTORY, files=disk)] == [None, "COMMIT", None, "ABORT", None]
+    assert [row.get("marker") for row in dump_batches(DIRECTORY, files=disk)] == [None, "COMMIT", None, "ABORT", None]
     disk.replace_file(INDEX, damage, durable=True)
     report = verify(DIRECTORY, disk)
     assert [problem.path for problem in report.problems] == [INDEX]
@@ -209,7 +209,7 @@ def test_the_search_in_an_index_finds_all_later_entries_also_in_a_shortened_file
 ) -> None:
     entries = [Ended(7, 3 * number, 3 * number + 2, 3 * number + 3) for number in range(count)]
     data = txn_index.encode(entries) + b"torn"
-    found = txn_index.ending_from(lambda size, at: data[at : at + size], count + cut, offset)
+    found = txn_index.read_aborts_from(lambda size, at: data[at : at + size], count + cut, offset)
     assert list(found) == [entry for entry in entries if entry.last_offset >= offset]
 
 
@@ -279,7 +279,7 @@ class Life:
         try:
             self.act()
         except StorageError:
-            crashed = self.log.failed is not None or not disk.device.locks
+            crashed = self.log.fatal_error is not None or not disk.device.locks
         except Crash:
             crashed = True
         disk.heal()
@@ -290,7 +290,7 @@ class Life:
             self.log.advance_high_watermark(self.floor)
             if self.log.end_offset < given:
                 # Otherwise a power cut could undo an interrupted truncation, which the list does not allow for.
-                disk.sync_all(str(DIRECTORY))
+                disk.sync_file_system(str(DIRECTORY))
         del self.given[self.log.end_offset :]
 
     def check(self, log: Log) -> None:

@@ -34,7 +34,7 @@ def _filled(disk: Files | None, directory: Path = DIRECTORY, *, count: int = 30,
 
 
 def _read(view: LogView, log: Log, offset: int, max_bytes: int = 500) -> bytes | None:
-    segment, position = log.watermark.position()
+    segment, position = log.watermark.file_position()
     found = view.slice(offset, max_bytes, end_segment=segment, end_position=position, log_start=log.start_offset)
     if found is None:
         return None
@@ -74,7 +74,7 @@ def test_a_slice_begins_with_the_batch_that_holds_the_offset(disk: MemoryDisk) -
     append(log, b"c", b"d", b"e")
     log.advance_high_watermark(5)
     view = LogView(DIRECTORY, descriptors=Descriptors(disk))
-    segment, position = log.watermark.position()
+    segment, position = log.watermark.file_position()
     found = view.slice(3, 1, end_segment=segment, end_position=position)
     assert found is not None and found.first_offset == 2
 
@@ -90,7 +90,7 @@ def test_rolls_and_deletions_are_noticed(disk: MemoryDisk) -> None:
     log.delete_before(40)
     with pytest.raises(OffsetOutOfRangeError):
         _read(view, log, 10)
-    segment, position = log.watermark.position()
+    segment, position = log.watermark.file_position()
     with pytest.raises(OffsetOutOfRangeError):
         view.slice(3, 100, end_segment=segment, end_position=position)
     assert _all(view, log, 40) == list(range(40, 60))
@@ -100,7 +100,7 @@ def test_a_slice_in_flight_survives_the_deletion_of_its_segment_and_the_eviction
     log = _filled(None, tmp_path / "orders-0")
     descriptors = Descriptors(limit=2)
     view = LogView(tmp_path / "orders-0", descriptors=descriptors)
-    segment, position = log.watermark.position()
+    segment, position = log.watermark.file_position()
     found = view.slice(0, 500, end_segment=segment, end_position=position)
     assert found is not None
     expected = os.pread(found.fd, found.size, found.position)

@@ -8,11 +8,11 @@ from logeion.log.cleaner.compaction import compaction
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.log import AppendInfo, Log
-from logeion.log.reading.lookup import Found, search
+from logeion.log.reading.lookup import Found, find_offset_by_timestamp
 from logeion.log.steps import finish
 from logeion.wire.batch import BatchHeader, check_produced, read_header, verify_crc
 from logeion.wire.errors import LogeionError
-from logeion.wire.records import Record, batch_records, build_batch
+from logeion.wire.records import Record, build_batch, decode_batch_records
 
 NOW = 1_700_000_000_000
 TOPIC_ID = "00112233445566778899aabbccddeeff"
@@ -66,14 +66,14 @@ def compact(log: Log, now_ms: int) -> int:
 
 def find_offset(log: Log, timestamp: int) -> Found | None:
     """A whole search by time."""
-    return finish(search(log, timestamp))
+    return finish(find_offset_by_timestamp(log, timestamp))
 
 
 def batches_of(log: Log) -> list[tuple[BatchHeader, memoryview]]:
     """Every batch from the log start to the end, read from the files, CRC checked."""
     found = []
     for segment in log.segments.values():
-        for position, header in segment.walk(0):
+        for position, header in segment.walk_batches(0):
             data = memoryview(segment.read(position, header.size))
             verify_crc(data, read_header(data))
             if header.last_offset >= log.start_offset:
@@ -86,6 +86,6 @@ def records_of(log: Log) -> dict[int, bytes | None]:
     return {
         record.offset: record.value
         for header, data in batches_of(log)
-        for record in batch_records(data, header, max_bytes=1 << 24)
+        for record in decode_batch_records(data, header, max_bytes=1 << 24)
         if record.offset >= log.start_offset
     }

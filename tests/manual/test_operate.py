@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 from logeion.cli.main import cli
-from logeion.cli.shells.session import resolve
+from logeion.cli.shells.session import resolve_command
 from tests.harness.cluster import running_cluster
 from tests.harness.manual import PAGES, example
 from tests.harness.tools import require_tool
@@ -48,7 +48,7 @@ def test_every_command_and_option_exists() -> None:
     assert len(lines) > 60
     for line in lines:
         words = shlex.split(line.removesuffix("\\"), comments=True)[1:]
-        command, _ = resolve(words)
+        command, _ = resolve_command(words)
         assert not isinstance(command, click.Group), line
         known = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)}
         assert {word for word in words if re.match(r"--?[a-z]", word)} <= known, line
@@ -65,7 +65,7 @@ def test_every_example_of_settings_is_valid(tmp_path: Path) -> None:
 def confirmed(line: re.Match[str]) -> str:
     """The command with the answer that a reader gives to its question."""
     words = shlex.split(line[0], comments=True)
-    asks = any(parameter.name == "yes" for parameter in resolve(words[1:])[0].params)
+    asks = any(parameter.name == "yes" for parameter in resolve_command(words[1:])[0].params)
     return shlex.join([*words, "--yes"]) if asks else line[0]
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from logeion import host
-from logeion.certificates import files_of
+from logeion.certificates import cert_and_key_paths
 from logeion.wire import apis
 from logeion.wire.codec import decode_response, encode_request
 from tests.authentication.test_tls_stream import secured_pair
@@ -46,7 +46,7 @@ def kernel_sessions() -> int:
 def test_other_programs_get_kernel_tls_here(files: Secrets) -> None:
     before = kernel_sessions()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(*files_of(files.folder, "node"))
+    context.load_cert_chain(*cert_and_key_paths(files.folder, "node"))
     for sock in asyncio.run(secured_pair(context, files.context())):
         sock.close()
     assert kernel_sessions() > before
@@ -89,7 +89,7 @@ def test_a_mounted_disk_that_ignores_case_is_known(tmp_path: Path) -> None:
     try:
         (point / "meta.properties").touch()
         assert host.ignores_case(point) and not host.ignores_case(tmp_path)
-        assert not host.can_sync_all(str(point))
+        assert not host.can_sync_file_system(str(point))
         with (point / "meta.properties").open() as file:
             host.sync_data(file.fileno())
     finally:

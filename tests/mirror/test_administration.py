@@ -19,9 +19,9 @@ import logeion
 from logeion import Acl
 from logeion.actors.controller.storage import DIRECTORY
 from logeion.client.admin.controller import Controller
-from logeion.client.admin.mirror_source import source_cluster, stored
+from logeion.client.admin.mirror_source import source_cluster, source_from_settings
 from logeion.client.admin.mirrors import MIRRORS
-from logeion.log.checks.dump import dump
+from logeion.log.checks.dump import dump_batches
 from logeion.wire import apis, errors
 from logeion.wire.mirrors import Describe, MirrorDefinition, Result, Secrets, Source
 from tests.harness import secured
@@ -157,7 +157,7 @@ def test_only_the_metadata_log_has_the_password(broker: Broker, admin: logeion.A
         shown += map(bundle.read, bundle.namelist())
     shown += (path.read_bytes() for path in (tmp_path / "backup").rglob("*") if path.is_file())
     [directory] = broker.folder.rglob(DIRECTORY)
-    shown.append(msgspec.json.encode(list(dump(directory, records=True))))
+    shown.append(msgspec.json.encode(list(dump_batches(directory, records=True))))
     assert not [text for text in shown if PASSWORD.encode() in text]
     assert any(PASSWORD.encode() in path.read_bytes() for path in directory.glob("*.log"))
     assert not directory.stat().st_mode & 0o007
@@ -214,7 +214,7 @@ async def test_a_stored_source_is_reached_without_its_files(
 ) -> None:
     names = {"ssl_cafile": "ca.pem", "ssl_certfile": "bob.pem", "ssl_keyfile": "bob.key"}
     paths = {setting: shutil.copy(files.folder / name, tmp_path) for setting, name in names.items()}
-    source, secrets = stored(as_bob(broker, protocol) | paths)
+    source, secrets = source_from_settings(as_bob(broker, protocol) | paths)
     assert bool(secrets.texts) == (protocol == "SASL_SSL")
     for path in paths.values():
         Path(path).unlink()
@@ -235,4 +235,4 @@ def test_settings_that_cannot_be_stored_are_refused(files: secured.Secrets, tmp_
         ({"ssl_cafile": tmp_path}, "one file"),
     ):
         with pytest.raises(errors.ConfigError, match=reason):
-            stored({"bootstrap_servers": "source:9092", "security_protocol": "SSL"} | settings)
+            source_from_settings({"bootstrap_servers": "source:9092", "security_protocol": "SSL"} | settings)

@@ -9,7 +9,7 @@ import pytest
 import logeion
 from logeion.actors.metadata.features import OFFERED, SUPPORTED
 from logeion.actors.metadata.image import BrokerRegistered, MetadataImage
-from logeion.actors.mirror.copier import source_error
+from logeion.actors.mirror.copier import format_source_error
 from logeion.actors.rules.mirrors import check_options
 from logeion.client.admin.mirror_source import source_cluster
 from logeion.client.errors import ClientError, ConnectError
@@ -59,9 +59,9 @@ def test_an_older_node_does_not_prevent_a_change_without_these_options(change):
 
 
 def test_only_the_advice_for_a_broker_that_is_down_is_replaced():
-    said = source_error(ConnectError("kafka-2:9092", "metadata", "refused", "start a node here"))
+    said = format_source_error(ConnectError("kafka-2:9092", "metadata", "refused", "start a node here"))
     assert said == f"cannot connect to kafka-2:9092 (known from metadata): refused; {ADVICE}"
-    assert "the hint" in source_error(ClientError("another fault", "the hint"))
+    assert "the hint" in format_source_error(ClientError("another fault", "the hint"))
 
 
 def test_the_advice_for_a_source_without_tls_is_kept():
@@ -76,9 +76,9 @@ def test_the_advice_for_a_source_without_tls_is_kept():
 
     with pytest.raises(ConnectError) as raised:
         asyncio.run(connect())
-    assert "listener with TLS is at this port" in source_error(raised.value)
+    assert "listener with TLS is at this port" in format_source_error(raised.value)
     untrusted = ConnectError("kafka-2:9092", "metadata", "its certificate is not trusted", "check ssl_cafile")
-    assert "check ssl_cafile" in source_error(untrusted)
+    assert "check ssl_cafile" in format_source_error(untrusted)
 
 
 @pytest.mark.second_tier

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from logeion.client.admin.mirror_plan import _topic_warnings
-from logeion.client.admin.mirror_rules import TopicState, obstacle
+from logeion.client.admin.mirror_rules import TopicState, topic_conflict_reason
 from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.fields import ZERO_UUID
 from logeion.wire.mirrors import MirrorDefinition, Source
@@ -62,7 +62,9 @@ def test_a_setting_that_may_stop_the_copy_gets_a_warning(settings: dict[str, str
 @pytest.mark.parametrize(("copied", "follows"), [(ZERO_UUID, True), (AN_ID, True), ("2" * 32, False)])
 def test_a_source_may_gain_topic_ids(copied: str, follows: bool) -> None:
     here = TopicState("t", "3" * 32, 1, {MARK: "old", SOURCE_ID: copied}, frozenset())
-    assert (not obstacle("old", TopicState("t", AN_ID, 1, {}, frozenset()), here, has_records=True)) == follows
+    assert (
+        not topic_conflict_reason("old", TopicState("t", AN_ID, 1, {}, frozenset()), here, has_records=True)
+    ) == follows
 
 
 def test_a_higher_default_of_in_sync_replicas_gets_a_warning() -> None:

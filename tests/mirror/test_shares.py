@@ -32,7 +32,7 @@ def copying(partitions):
 def test_only_its_leader_speaks_for_a_partition_and_a_stored_stop_overrules_it():
     image = led_by(1, 2, 3, -1, 1)
     image.apply(MirrorStop(topic_id="id", partition=4, state="truncated", reason="why"))
-    mirror = shares.merged(image, MIRROR, {1: copying(5), 2: copying(0), 3: None})
+    mirror = shares.merge_reports(image, MIRROR, {1: copying(5), 2: copying(0), 3: None})
     assert [row.state for row in mirror.partitions] == ["copying", "starting", "unknown", "unknown", "truncated"]
     assert "no leader" in mirror.partitions[3].error
     assert mirror.problems == ["mirror/3 does not answer: see `logeion actors`", "shared"]
@@ -42,7 +42,7 @@ def test_a_topic_is_copied_only_with_its_sources_id_and_has_a_tombstone_limit_on
     image, seen = led_by(1), []
     for key, value in (("delete.retention.ms", "5"), (SOURCE_ID, "theirs"), ("cleanup.policy", "compact,delete")):
         image.apply(setting(key, value))
-        seen.append([assigned.delete_retention_ms for _, assigned in shares.partitions(image, "old")])
+        seen.append([assigned.delete_retention_ms for _, assigned in shares.mirrored_partitions(image, "old")])
     assert seen == [[], [None], [5]]
 
 
@@ -51,5 +51,5 @@ def test_a_copy_that_keeps_all_records_of_a_compacted_source_has_the_tombstone_l
     kept = longer_retention({"cleanup.policy": policy}, {"cleanup.policy": "delete"})
     image = led_by(1)
     image.apply_all(setting(*each) for each in (("delete.retention.ms", "5"), (SOURCE_ID, "theirs"), *kept.items()))
-    [(_, assigned)] = shares.partitions(image, "old")
+    [(_, assigned)] = shares.mirrored_partitions(image, "old")
     assert (assigned.delete_retention_ms, assigned.compacted) == (5, is_known)

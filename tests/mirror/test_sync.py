@@ -20,7 +20,7 @@ from logeion.actors.mirror.sync import Sync
 from logeion.client.acls import Acl
 from logeion.client.admin import mirror_reads, mirror_rules
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.copies import copy_records, until_marked
+from logeion.client.admin.copies import copy_records, wait_for_mirror_mark
 from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
 from logeion.client.errors import ClientError
 from logeion.client.net.cluster import Cluster
@@ -61,7 +61,7 @@ class Pair(contextlib.ExitStack):
 
     def round(self, *, final: bool = False, **options: Any) -> Sync:
         sync = Sync(self.definition, self.there, self.here, **{"memory": self.memory} | options)
-        self.run(sync.once(final))
+        self.run(sync.run_round(final))
         return sync
 
     def own_settings(self, suffix: str = "") -> dict[str, str | None]:
@@ -69,7 +69,7 @@ class Pair(contextlib.ExitStack):
         return {config.name: config.value for config in configs if config.source == "topic"}
 
     def copy_to(self, end: int) -> None:
-        now = self.run(until_marked(self.here, RESTORE, [self.name]))[self.first]
+        now = self.run(wait_for_mirror_mark(self.here, RESTORE, [self.name]))[self.first]
         copy = PartitionCopy(topic_id=self.here.metadata.topic(self.name).topic_id, expected_end=now, pad_to=end)
         assert self.run(copy_records(self.here, 1, RESTORE, [copy]))[0].end == end
 
@@ -191,7 +191,7 @@ def test_a_record_that_arrives_just_before_the_mark_prevents_the_copy(
 ) -> None:
     pair.source.topic(name=pair.name)
     pair.target.topic(name=pair.name)
-    all_offsets = mirror_reads.all_offsets
+    all_offsets = mirror_reads.fetch_all_offsets
 
     async def then_produce(*arguments: Any) -> Any:
         ends = await all_offsets(*arguments)
@@ -199,7 +199,7 @@ def test_a_record_that_arrives_just_before_the_mark_prevents_the_copy(
         return ends
 
     with monkeypatch.context() as patch:
-        patch.setattr(mirror_reads, "all_offsets", then_produce)
+        patch.setattr(mirror_reads, "fetch_all_offsets", then_produce)
         assert "has records here" in pair.round().problems[0]
     assert f"unset its {MARK}" in pair.round().problems[0]
     assert SOURCE_ID not in pair.own_settings()
@@ -277,7 +277,7 @@ def test_acls_follow_on_request_and_ours_are_kept(pair: Pair) -> None:
     sync = pair.round()
     assert set(pair.run(target.acls())) == {revoked, ours, *lasting}
     pair.run(source.delete_acls([revoked]))
-    pair.run(sync.once())
+    pair.run(sync.run_round())
     assert set(pair.run(target.acls())) == {ours, *lasting}
     only_here, denied, no_write = sync.notes
     assert only_here == f"ACLs that the source lacks are kept (User:bob read topic {name})"
@@ -387,7 +387,7 @@ def test_a_copy_that_outlives_its_source_keeps_its_denials(pair: Pair) -> None:
     sync = pair.round()
     pair.run(source.delete_topic(gone))
     pair.run(source.delete_acls([kept, lifted]))
-    pair.run(sync.once())
+    pair.run(sync.run_round())
     assert {kept, lifted}.intersection(pair.run(Admin(pair.here).acls())) == {kept}
 
 

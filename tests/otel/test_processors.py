@@ -9,7 +9,7 @@ import pytest
 from opentelemetry import trace
 
 from logeion import Topic, streams
-from logeion.client.producer.record_bytes import size_bound
+from logeion.client.producer.record_bytes import record_size_upper_bound
 from logeion.streams.cluster.copies import Copy
 from logeion.streams.draft import RECORD_BYTES_MAX
 from tests.harness.polling import until
@@ -92,7 +92,7 @@ def test_neither_a_malformed_header_nor_a_full_output_fails_a_call(watch: Watch)
     source, sink, processor = Topic("in", value=int), Topic("out"), streams.Processor("p")
     processor.on(source)(lambda record, task: task.send(sink, bytes(record.value)))
     driver = streams.Driver(processor)
-    for size in 1, RECORD_BYTES_MAX - size_bound(None, None, ()):
+    for size in 1, RECORD_BYTES_MAX - record_size_upper_bound(None, None, ()):
         driver.send(source, size, headers=[("traceparent", b"00-\xff")])
     assert [len(record.headers) for record in driver.output(sink)] == [1, 0]
 
@@ -145,7 +145,7 @@ def test_the_failure_that_stops_a_processor_counts_and_its_gauges_go(watch: Watc
 
 
 def test_a_restore_tells_its_progress(watch: Watch, scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
-    counter, left, seen, take = scene.counter(), "logeion.streams.restore.left", [], Copy.take
+    counter, left, seen, take = scene.counter(), "logeion.streams.restore.left", [], Copy.write_fetched_rows
     scene.send(counter.source, "abcde")
     scene.run(counter.processor)
     scene.send(counter.source, "ab")
@@ -154,7 +154,7 @@ def test_a_restore_tells_its_progress(watch: Watch, scene: Scene, monkeypatch: p
         seen.append((watch.total(left, scene.name), watch.total(LAG, scene.name)))
         take(*arguments)
 
-    monkeypatch.setattr(Copy, "take", watched)
+    monkeypatch.setattr(Copy, "write_fetched_rows", watched)
     process = scene.start(counter.processor, "b")
     scene.read(counter.sink, 7)
     assert seen[0][0] > 5 and seen[0][1] == 2

@@ -11,7 +11,7 @@ from opentelemetry.instrumentation.utils import suppress_instrumentation
 from opentelemetry.sdk.trace import sampling
 
 from logeion.client.telemetry import Headers
-from logeion.otel.headers import extracted, injected
+from logeion.otel.headers import extract_context, inject_context
 from logeion.otel.spans import Tracer
 from tests.otel.watching import Watch
 
@@ -25,7 +25,7 @@ def relay(watch: Watch, headers: Headers, source: trace.Tracer | None = None) ->
     handling = tracer.process("g", "in", 0, 0, headers)
     handling.enter()
     sending, sent = tracer.send("out", ())
-    sending.stored(0, 0)
+    sending.set_record_position(0, 0)
     sending.end()
     handling.end()
     return sent
@@ -82,10 +82,10 @@ def test_a_sampler_may_overrule_the_parent(sampler: sampling.Sampler) -> None:
 def test_headers_are_read_and_written_as_by_the_propagators(more: Sequence[tuple[str, bytes]]) -> None:
     for value in (IDS + b"00", IDS + b"03", IDS + b"01 ", IDS + b"0G", IDS.replace(b"8", b"0") + b"01", b""):
         headers = [("traceparent", value), *more]
-        ours = extracted(headers)
+        ours = extract_context(headers)
         theirs = propagate.extract({name: text.decode() for name, text in headers}, Context())
         assert trace.get_current_span(ours).get_span_context() == trace.get_current_span(theirs).get_span_context()
         assert baggage.get_all(ours) == baggage.get_all(theirs)
         written: dict[str, str] = {}
         propagate.inject(written, theirs)
-        assert injected((), ours) == [(name, text.encode()) for name, text in written.items()]
+        assert inject_context((), ours) == [(name, text.encode()) for name, text in written.items()]

@@ -9,9 +9,9 @@ from logeion.actors import messages as m
 from logeion.actors.coordinator.watch import GroupWatch
 from logeion.actors.gateway.records.fetch_gaps import FetchGaps
 from logeion.actors.node.monitor.offset_samples import offset_metrics, progress_metrics
-from logeion.actors.node.monitor.verdicts import Offsets, judge_group
-from logeion.console.attention import examine_group
-from logeion.console.metrics import pieces
+from logeion.actors.node.monitor.verdicts import Offsets, assess_group_progress
+from logeion.console.attention import find_group_problems
+from logeion.console.metrics import render_in_chunks
 from logeion.console.progress import Member
 from logeion.log.steps import finish
 from tests.actors.gateway.gateway_world import ORDERS, World
@@ -51,12 +51,12 @@ class Story:
     def join(self, client: str = "app", partitions: tuple[int, ...] = (0, 1)) -> None:
         self.joins += 1
         self.assignees = [m.Assignee(Member(str(self.joins), client, "10.0.0.7"), {ORDERS: list(partitions)})]
-        self.watch.note_change("g")
-        self.watch.note_visitors(self.positions())
+        self.watch.mark_changed("g")
+        self.watch.record_recent_assignees(self.positions())
 
     def leave(self) -> None:
         self.assignees = []
-        self.watch.note_change("g")
+        self.watch.mark_changed("g")
 
     def run(self, seconds: int, write: tuple[int, int] = (10, 10), read: tuple[int, int] = (0, 0)) -> None:
         """In each step, each partition gets ``write`` records, and the group commits up to ``read``."""
@@ -67,14 +67,14 @@ class Story:
                 if read[number]:
                     position = self.committed.get(number, 0)
                     if position >= self.fetched:
-                        self.gaps.note((ORDERS, number), "app", position, self.start, self.now)
+                        self.gaps.record_gap((ORDERS, number), "app", position, self.start, self.now)
                         position = max(position, self.start)
                     self.committed[number] = min(position + read[number], self.ends[number])
-                    self.watch.note_change("g")
+                    self.watch.mark_changed("g")
             logs = {(ORDERS, number): self._describe_log(number) for number in (0, 1)}
-            self.watch.take_logs(logs)
-            self.watch.take_gaps(self.gaps.list_recent(set(self.watch.list_overtaken(self.now)), self.now))
-            reports = finish(self.watch.sample(list(self.watch.groups), self.image, self.now))
+            self.watch.begin_sample(logs)
+            self.watch.add_gaps(self.gaps.list_recent(set(self.watch.list_topics_needing_gaps(self.now)), self.now))
+            reports = finish(self.watch.sample_progress(list(self.watch.groups), self.image, self.now))
             self.missed += [report.count for report in reports]
             self.watch.drop_empty_groups(self.now)
             if self.now % MINUTE == 0:
@@ -94,10 +94,10 @@ class Story:
         # All records are years old, as in a replay.
         timestamps = {(ORDERS, number, offset): 0 for number, offset in self.committed.items()}
         offsets = Offsets(logs=logs, groups=[group], at_ms=10**12, timestamps=timestamps, transactions={7: "bank"})
-        self.verdicts = judge_group(self.image, offsets, group)
-        self.findings = list(examine_group("g", self.verdicts, group.absent_ms, described=False))
+        self.verdicts = assess_group_progress(self.image, offsets, group)
+        self.findings = list(find_group_problems("g", self.verdicts, group.absent_ms, described=False))
         self.kinds |= {finding.kind for finding in self.findings}
-        page = "".join(pieces(offset_metrics(self.image, offsets) + progress_metrics([("g", self.verdicts)])))
+        page = "".join(render_in_chunks(offset_metrics(self.image, offsets) + progress_metrics([("g", self.verdicts)])))
         for line in ["up 1", *page.splitlines()]:
             if not line.startswith("#"):
                 name, _, value = line.rpartition(" ")
@@ -326,8 +326,8 @@ def a_trim_just_before_the_consumer_returns(story):
 def a_reset_to_the_end_and_a_trim_between_two_samples(story):
     story.run(10 * MINUTE)
     story.committed, story.start = {0: 600, 1: 600}, 600
-    story.watch.note_change("g")
-    story.gaps.note((ORDERS, 0), "another", 300, 600, story.now)
+    story.watch.mark_changed("g")
+    story.gaps.record_gap((ORDERS, 0), "another", 300, 600, story.now)
     story.run(10 * MINUTE)
 
 
@@ -355,7 +355,7 @@ def retention_deletes_what_a_slow_consumer_has_fetched(story):
     story.run(10 * MINUTE, read=(1, 1))
     story.start = story.fetched = 100
     story.run(6 * MINUTE, read=(1, 1))
-    story.gaps.note((ORDERS, 0), "another", 99, 100, story.now)
+    story.gaps.record_gap((ORDERS, 0), "another", 99, 100, story.now)
     story.run(4 * MINUTE, read=(1, 1))
     assert not story.missed
 

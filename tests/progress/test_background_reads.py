@@ -7,7 +7,7 @@ import pytest
 
 from logeion.actors.messages import DescribeLogs
 from logeion.actors.runtime.system import System
-from logeion.actors.tree.log_figures import described
+from logeion.actors.tree.log_figures import describe_logs
 from logeion.actors.tree.search_reads import SearchReads
 from tests.actors.storage.test_disk_jobs import house as house
 from tests.actors.storage.test_disk_jobs import produce
@@ -20,25 +20,25 @@ SAMPLE = DescribeLogs(background=True)
 async def test_a_thread_does_the_cold_read_and_an_unchanged_log_is_neither_read_nor_woken(house, monkeypatch):
     await produce(house.other_lane)
     leader, system, loaders = house.other.shell.serving, System(house.loop), []
-    await house.until(lambda: leader.log.resting or leader.rest())
-    files = leader.log.active.store.files
+    await house.until(lambda: leader.log.is_suspended or leader.close_files_if_idle())
+    files = leader.log.active_segment.store.files
     monkeypatch.setattr(files, "read_exactly", read := Mock(wraps=files.read_exactly))
     monkeypatch.setattr(system.files, "is_cached", lambda *_: bool(loaders))
     monkeypatch.setattr(system.files, "load", lambda *_: loaders.append(threading.current_thread()))
     reads = SearchReads(system)
-    assert described([house.other], SAMPLE, reads.may_read).logs[0].end == 1
+    assert describe_logs([house.other], SAMPLE, reads.may_read).logs[0].end == 1
     assert not read.called and not leader.records_end.is_exact
     await house.until(lambda: not reads._loading)
     assert loaders and threading.current_thread() not in loaders
-    described([house.other], SAMPLE, reads.may_read)
+    describe_logs([house.other], SAMPLE, reads.may_read)
     assert read.called and leader.records_end.is_exact
     read.reset_mock()
-    described([house.other], SAMPLE, probe := Mock())
-    assert not read.called and not probe.called and leader.log.resting
+    describe_logs([house.other], SAMPLE, probe := Mock())
+    assert not read.called and not probe.called and leader.log.is_suspended
 
 
 async def test_a_sample_has_no_log_opened(house, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(house.other.shell, "serving", None)
-        assert described([house.other], DescribeLogs()).closed
-        assert not described([house.other], SAMPLE).closed
+        assert describe_logs([house.other], DescribeLogs()).closed
+        assert not describe_logs([house.other], SAMPLE).closed

@@ -163,7 +163,7 @@ def test_commands_console_and_metrics_give_the_same_states(users, run):
         read_metrics,
     ):
         eventually(lambda read=read: expected <= read(), read)
-    in_rules = set(re.findall(r"logeion_(?:consumergroup|queue)_\w+", prometheus.rules()))
+    in_rules = set(re.findall(r"logeion_(?:consumergroup|queue)_\w+", prometheus.render_alert_rules()))
     eventually(
         lambda: in_rules <= set(re.findall(r"\n(\w+)\{", http.get("/metrics/cluster").text)), "the rules' metrics"
     )

@@ -7,7 +7,7 @@ import pytest
 
 from logeion.actors.coordinator.watch import EMPTY_GROUPS_MAX, EMPTY_S
 from logeion.cli.generate import prometheus
-from logeion.console.attention import SETTLED_MS, examine_rebalances
+from logeion.console.attention import SETTLED_MS, find_rebalance_loops
 from logeion.console.shapes import Event
 from tests.harness.tools import require_tool
 from tests.progress.stories import HOUR, MINUTE, STORIES, Story, play
@@ -55,7 +55,7 @@ def test_prometheus_raises_only_the_alerts_of_each_story_and_ends_them_after_the
     queue = Story()
     queue.now, queue.series = 3 * MINUTE, {'logeion_queue_deleted_records_total{group="q"}': dict(enumerate("0055"))}
     tests.append(make_rule_test("a queue loses jobs", queue, ["QueueMissedJobs"], ["QueueMissedJobs"]))
-    (tmp_path / "rules.yml").write_text(prometheus.rules())
+    (tmp_path / "rules.yml").write_text(prometheus.render_alert_rules())
     (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": tests}))
     promtool = require_tool("promtool", "apt-get install prometheus")
     subprocess.run([promtool, "test", "rules", "test.yml"], cwd=tmp_path, check=True)
@@ -92,7 +92,7 @@ def find_rebalancing(history, now_ms=0):
         Event(0, 1, "info", "", "", fields | {"cause": causes[sign], "member": member})
         for sign, member in history.split()
     ]
-    return [finding.name for finding in examine_rebalances(events, now_ms)]
+    return [finding.name for finding in find_rebalance_loops(events, now_ms)]
 
 
 def test_a_client_that_keeps_dropping_out_is_found_and_a_rolling_deploy_is_not():

@@ -46,12 +46,12 @@ with logeion.connect() as client, client.producer() as producer:
 
 
 def tell(host: Host, number: int, pid: int, **figures: float) -> None:
-    host.machine.heard(number, f"figures {pid} {json.dumps(figures)}\n".encode(), host.now)
+    host.machine.on_progress_data(number, f"figures {pid} {json.dumps(figures)}\n".encode(), host.now)
 
 
 def shown(host: Host) -> Figures | None:
     status = host.machine.status()
-    return jobs.job_of("pay", [(0, status.key, msgspec.json.encode(status).decode())], 0).figures
+    return jobs.job_from_reports("pay", [(0, status.key, msgspec.json.encode(status).decode())], 0).figures
 
 
 def test_a_process_tells_recent_rates_and_each_failure_once(tmp_path, monkeypatch):
@@ -66,7 +66,7 @@ def test_a_process_tells_recent_rates_and_each_failure_once(tmp_path, monkeypatc
 
     def told(now, last=False):
         pipe.write_text("")
-        reporter.tell(now, last=last)
+        reporter.write_report(now, last=last)
         return msgspec.json.decode(pipe.read_text().split(" ", 2)[2], type=Figures)
 
     assert told(1) == Figures()
@@ -77,9 +77,9 @@ def test_a_process_tells_recent_rates_and_each_failure_once(tmp_path, monkeypatc
     telemetry.SENT.add(2, "t", "DeadlineError")
     telemetry.FAILED.add(1, "g", "t", "ValueError")
     telemetry.LATE.add(5, "g")
-    telemetry.LAG.watch(source.left)
+    telemetry.LAG.add_source(source.left)
     assert told(2) == Figures(in_per_s=20, out_per_s=3, lag=7, failed=3, late=5, handler_ms=50)
-    telemetry.RESTORE_LEFT.watch(source.left)
+    telemetry.RESTORE_LEFT.add_source(source.left)
     assert told(4) == Figures(in_per_s=10, out_per_s=1.5, lag=7, restoring=7, handler_ms=50)
     assert [told(5 + second) for second in range(PAUSES)][-1] == Figures(lag=7, restoring=7)
     assert told(20, last=True) == Figures()
@@ -110,7 +110,7 @@ def test_only_the_counts_outlive_an_instance_and_an_agent():
 
 def test_figures_do_not_hide_a_hang():
     host = running()
-    host.machine.heard(0, b"alive 2\n", host.now)
+    host.machine.on_progress_data(0, b"alive 2\n", host.now)
     host.step(1.5)
     tell(host, 0, 7, in_per_s=1)
     assert host.step(1) == [Stop(0, 101, force=True)]
@@ -119,7 +119,7 @@ def test_figures_do_not_hide_a_hang():
 @pytest.mark.parametrize("text", [b"", b"[]", b'{"lag": -1}', b'{"in_per_s": NaN}', b'{"in_per_s": 1e99}', b"\xff"])
 def test_a_malformed_line_is_ignored(text):
     host = running()
-    host.machine.heard(0, b"figures 7 %s\n" % text, host.now)
+    host.machine.on_progress_data(0, b"figures 7 %s\n" % text, host.now)
     host.step(SAMPLE_S)
     assert shown(host) is None
 
@@ -137,7 +137,7 @@ def test_no_figures_make_a_report_unreadable():
 
 def test_the_report_of_an_older_runner_has_no_figures():
     old = '{"host": "a", "run": "b", "instances": [{"number": 0, "state": "running"}]}'
-    job = jobs.job_of("pay", [(0, "a/b", old)], 0)
+    job = jobs.job_from_reports("pay", [(0, "a/b", old)], 0)
     assert (job.running, job.figures) == (1, None)
 
 
@@ -147,7 +147,9 @@ def test_a_program_shows_its_figures_without_any_set_up(broker, client, tmp_path
     with client.producer() as producer:
         producer.send("busy", b"x")
     with running_job(tmp_path, broker.bootstrap, "busy", python(BUSY)) as runner:
-        until(lambda: (its := runner.instance(0).figures) and its.handler_ms and its.out_per_s, READY_S, runner.tail)
+        until(
+            lambda: (its := runner.instance(0).figures) and its.handler_ms and its.out_per_s, READY_S, runner.log_tail
+        )
         assert runner.instance(0).figures.handler_ms >= 10
         for line in ("program ls", "program ls busy", "top --once -i 0.5"):
             wanted = r"RESTARTS +IN/S +OUT/S +LAG +FAILED.*\nbusy.* 1 +[1-9]\d* +[1-9]\d* +\d+ +1 "
@@ -161,7 +163,7 @@ def test_opentelemetry_instrument_traces_the_program_and_not_the_runner(around, 
         wrapper = receiver.python("OTEL_METRIC_EXPORT_INTERVAL=100")[:-1]
         outer, inner = (wrapper, []) if around == "runner" else ([], wrapper)
         with running_job(tmp_path, broker.bootstrap, around, inner + python(SENDS), wrapper=outer) as runner:
-            assert runner.wait() == 0, runner.tail()
+            assert runner.wait() == 0, runner.log_tail()
     assert [span.name for _, span in receiver.spans()] == ["send traced"]
     assert telemetry.SENT.name in {name for _, name in receiver.metrics()}
     assert not [path for path, body in receiver.posted if jobs.STATUS_PREFIX.encode() in body]

@@ -27,19 +27,19 @@ class Host:
         self.now += seconds
         effects = self.machine.step(self.now)
         for clear in [effect for effect in effects if isinstance(effect, Clear)]:
-            self.machine.cleared(clear.number, reached=self.reached)
+            self.machine.on_cleanup_done(clear.number, reached=self.reached)
         effects += self.machine.step(self.now)
         for number, instance in self.machine.instances.items():
             if self.launches and instance.incarnation and not instance.pid:
-                self.machine.launched(number, instance.incarnation, self.now)
+                self.machine.on_instance_launched(number, instance.incarnation, self.now)
         return [effect for effect in effects if not isinstance(effect, Say)]
 
     def end(self, number: int, status: int | None) -> list[Effect]:
-        self.machine.exited(number, self.machine.instances[number].incarnation, status, self.now)
+        self.machine.on_instance_exited(number, self.machine.instances[number].incarnation, status, self.now)
         return self.step()
 
     def order(self, *orders: jobs.Order) -> list[Effect]:
-        self.machine.ordered(orders)
+        self.machine.on_orders(orders)
         return self.step()
 
     def states(self) -> list[str]:
@@ -63,10 +63,10 @@ def test_nothing_starts_before_the_orders_are_known_or_while_the_job_is_paused()
 
 def test_a_runner_that_may_not_read_orders_starts_and_one_that_loses_the_right_stays_as_it_is() -> None:
     host = Host(Limits())
-    host.machine.ordered(None)
+    host.machine.on_orders(None)
     assert host.step() == [Clear(0, True), Start(0, 101)]
     host.order(Pause(True))
-    host.machine.ordered(None)
+    host.machine.on_orders(None)
     assert host.end(0, 0) == [Clear(0, False)]
 
 
@@ -78,15 +78,15 @@ def test_a_crash_loop_backs_off_lets_the_group_go_on_and_fails_alone() -> None:
         host.step(pauses[-1] + 0.001)
     assert pauses == [0, 0, 0, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5, 0]
     assert returns == 7 * [True] + 4 * [False]
-    assert host.step(1000) == [] and host.states() == ["failed", "running"] and not host.machine.over
+    assert host.step(1000) == [] and host.states() == ["failed", "running"] and not host.machine.is_finished
     error = host.machine.status().instances[0].last_error
     assert error == "the process was killed by SIGSEGV, and is given up: it ended 11 times within 60 s"
 
 
 def test_the_exit_codes_0_and_78_are_final_and_end_the_runner_with_the_last_instance() -> None:
     host = running()
-    assert host.end(0, 0) == [Clear(0, False)] and not host.machine.over
-    assert host.end(1, 78) == [Clear(1, False)] and host.machine.over
+    assert host.end(0, 0) == [Clear(0, False)] and not host.machine.is_finished
+    assert host.end(1, 78) == [Clear(1, False)] and host.machine.is_finished
     assert (host.machine.status().state, host.states()) == ("stopped", ["finished", "failed"])
 
 
@@ -94,7 +94,7 @@ def test_no_instance_starts_while_the_cluster_cannot_be_reached() -> None:
     host = running()
     host.reached = False
     assert not any(isinstance(effect, Start) for effect in host.end(0, 1))
-    host.machine.cleared(0, reached=True)
+    host.machine.on_cleanup_done(0, reached=True)
     assert host.step() == [Start(0, 103)]
 
 
@@ -110,16 +110,16 @@ def test_a_stop_waits_for_its_limit_and_then_kills() -> None:
     assert host.step() == [Stop(0, 101)] and host.step(29) == []
     assert host.step(1) == [Stop(0, 101, force=True)] and host.step(1) == []
     host.reached = False
-    assert host.end(0, None) == [Clear(0, False)] and host.machine.over
+    assert host.end(0, None) == [Clear(0, False)] and host.machine.is_finished
 
 
 def test_a_restart_goes_one_at_a_time_and_waits_for_progress_from_an_instance_that_reported_it() -> None:
     host = running()
-    host.machine.heard(0, b"alive\n", host.now)
+    host.machine.on_progress_data(0, b"alive\n", host.now)
     assert host.order(Restart("a", "one", 1)) == [Stop(0, 101)]
     assert host.end(0, -signal.SIGTERM) == [Clear(0, True), Start(0, 103)]
     assert host.step(2 * SETTLE_S) == []
-    host.machine.heard(0, b"alive\n", host.now)
+    host.machine.on_progress_data(0, b"alive\n", host.now)
     assert host.step() == [Stop(1, 102)]
     host.end(1, 0)
     assert host.machine.status().restarting
@@ -133,7 +133,7 @@ def test_a_restart_waits_for_a_program_that_starts_late() -> None:
     host.launches = False
     host.end(0, 0)
     assert host.step(2 * SETTLE_S) == []
-    host.machine.launched(0, 7, host.now)
+    host.machine.on_instance_launched(0, 7, host.now)
     assert host.step(SETTLE_S - 1) == [] and host.states() == ["starting", "running"]
     assert host.step(1) + host.step() == [Stop(1, 102)]
 
@@ -176,10 +176,10 @@ def test_a_scale_keeps_to_the_limit_and_ends_with_another_n() -> None:
 
 def test_an_instance_that_hangs_or_takes_too_much_is_killed_and_the_cause_is_kept() -> None:
     host = running(memory=10**6)
-    host.machine.heard(0, b"alive 5 the loop\n", host.now)
-    host.machine.measured(1, 10**6)
+    host.machine.on_progress_data(0, b"alive 5 the loop\n", host.now)
+    host.machine.on_memory_measured(1, 10**6)
     assert host.step(5) == []
-    host.machine.measured(1, 2 * 10**6)
+    host.machine.on_memory_measured(1, 2 * 10**6)
     assert set(host.step(0.1)) == {Stop(0, 101, force=True), Stop(1, 102, force=True)}
     host.end(0, None), host.end(1, None)
     assert [instance.last_error for instance in host.machine.status().instances] == [
@@ -201,24 +201,24 @@ def test_an_instance_that_hangs_or_takes_too_much_is_killed_and_the_cause_is_kep
 )
 def test_what_counts_as_hung_after_ten_seconds(option: float | None, lines: bytes, hung: bool) -> None:
     watch = Watch(option)
-    watch.heard(lines, 0.0)
-    assert bool(watch.hung(10.0)) == hung
+    watch.on_progress_data(lines, 0.0)
+    assert bool(watch.hang_reason(10.0)) == hung
 
 
 @settings(max_examples=60)
 @given(st.lists(st.sampled_from([b"alive", b"done", b" ", b"1", b".", b"\n", b"x" * 300]) | st.binary(max_size=3)))
 def test_a_pipe_says_the_same_in_any_pieces(pieces: list[bytes]) -> None:
     whole, cut = Watch(None), Watch(None)
-    whole.heard(b"".join(pieces), 0.0)
+    whole.on_progress_data(b"".join(pieces), 0.0)
     for piece in pieces:
-        cut.heard(piece, 0.0)
-    assert (whole.spoke, whole.hung(1e13)) == (cut.spoke, cut.hung(1e13))
+        cut.on_progress_data(piece, 0.0)
+    assert (whole.spoke, whole.hang_reason(1e13)) == (cut.spoke, cut.hang_reason(1e13))
 
 
 def test_the_loops_of_a_pipe_have_a_limit() -> None:
     watch = Watch(None)
-    watch.heard(b"".join(b"alive 99 %d\n" % number for number in range(LOOPS_MAX)) + b"alive 1 more\n", 0.0)
-    assert not watch.hung(10.0)
+    watch.on_progress_data(b"".join(b"alive 99 %d\n" % number for number in range(LOOPS_MAX)) + b"alive 1 more\n", 0.0)
+    assert not watch.hang_reason(10.0)
 
 
 def report(seconds_ago: int, host: str, run: str = "one") -> tuple[int, str, str]:
@@ -227,17 +227,20 @@ def report(seconds_ago: int, host: str, run: str = "one") -> tuple[int, str, str
 
 
 def test_a_silent_runner_is_lost_and_later_forgotten() -> None:
-    job = jobs.job_of("pay", [report(1, "a"), report(6, "a"), report(30, "b"), report(999, "c")], 0)
+    job = jobs.job_from_reports("pay", [report(1, "a"), report(6, "a"), report(30, "b"), report(999, "c")], 0)
     assert [(runner.host, runner.state) for runner in job.runners] == [("a", "running"), ("b", "lost")]
     assert (job.running, job.wanted, job.problem) == (1, 1, "b: the runner has stopped reporting")
 
 
 def test_two_runners_with_one_name_are_told_from_a_runner_that_was_started_again() -> None:
-    assert not jobs.job_of("pay", [report(1, "a", "new"), report(2, "a", "new"), report(3, "a")], 0).problem
-    assert "--host" in jobs.job_of("pay", [report(1, "a", "new"), report(2, "a"), report(6, "a", "new")], 0).problem
+    assert not jobs.job_from_reports("pay", [report(1, "a", "new"), report(2, "a", "new"), report(3, "a")], 0).problem
+    assert (
+        "--host"
+        in jobs.job_from_reports("pay", [report(1, "a", "new"), report(2, "a"), report(6, "a", "new")], 0).problem
+    )
 
 
 @pytest.mark.parametrize("value", ["", "[" * 100_000, "{}", '{"host":"a","run":"one","problem":"\\u001b[2J"}'], ids=len)
 def test_a_record_that_is_no_report_and_no_order_is_skipped(value: str) -> None:
-    assert jobs.job_of("pay", [(0, "a/one", value), report(1, "a")], 0).running == 1
-    assert jobs.order_of(value.encode()) is None
+    assert jobs.job_from_reports("pay", [(0, "a/one", value), report(1, "a")], 0).running == 1
+    assert jobs.decode_order(value.encode()) is None

@@ -111,7 +111,7 @@ def test_a_crashed_reader_counts_as_hung_until_another_takes_over(broker, client
 def test_a_stop_of_the_program_alone_lets_its_command_finish_and_then_ends_the_rest(broker, tmp_path):
     flags = ["--stop-target", "program", "--stop-timeout", "1h"]
     with running_job(tmp_path, broker.bootstrap, "patient", python(WAITS_FOR_A_COMMAND), *flags) as runner:
-        until((tmp_path / "begun").exists, READY_S, runner.tail)
+        until((tmp_path / "begun").exists, READY_S, runner.log_tail)
     assert (tmp_path / "status").read_text() == "0"
 
 
@@ -133,12 +133,12 @@ def test_each_start_and_a_unit_follow_the_link_to_the_current_release(broker, tm
     assert f" -- {current}/serve\n" in unit
     flags = ["--chdir", "current/app"]
     with running_job(tmp_path, broker.bootstrap, "linked", ["serve"], *flags, environment=activated) as runner:
-        until(ran.read_text, READY_S, runner.tail)
+        until(ran.read_text, READY_S, runner.log_tail)
         current.unlink()
         current.symlink_to("2")
         shutil.rmtree(tmp_path / "1")
         os.kill(runner.instance(0).pid, 9)
-        until(lambda: ran.read_text().split() == ["11", "22"], READY_S, runner.tail)
+        until(lambda: ran.read_text().split() == ["11", "22"], READY_S, runner.log_tail)
 
 
 HANGING = """
@@ -183,5 +183,5 @@ with logeion.connect() as client:
 def test_the_runner_restarts_a_worker_that_a_job_blocks(broker, client, tmp_path):
     client.producer().send("once", b"x").result()
     with running_job(tmp_path, broker.bootstrap, "once", python(HANGS_ONCE)) as runner:
-        until((tmp_path / "done").exists, 60 + READY_S, runner.tail)
-        assert "blocks its worker" in runner.tail()
+        until((tmp_path / "done").exists, 60 + READY_S, runner.log_tail)
+        assert "blocks its worker" in runner.log_tail()

@@ -116,7 +116,7 @@ def shared(client: logeion.Client, runner: JobRunner, *counts: int) -> dict[str 
         now = members(client, runner.name)
         return sorted(count for _, count in now.values()) == sorted(counts) and now
 
-    return until(found, 30, lambda: f"{members(client, runner.name)}\n{runner.tail()}")
+    return until(found, 30, lambda: f"{members(client, runner.name)}\n{runner.log_tail()}")
 
 
 def open_transactions(client: logeion.Client, name: str) -> list[str]:
@@ -130,7 +130,7 @@ def test_a_dead_worker_does_not_stay_dead(broker: Broker, client: logeion.Client
     with client.producer() as producer:
         producer.send("mortal", b"hang")
     with running_job(tmp_path, broker.bootstrap, "mortal", python(MORTAL), "-n5", "--max-memory=150MB") as runner:
-        assert runner.wait() == 0, runner.tail()
+        assert runner.wait() == 0, runner.log_tail()
         status = runner.status()
     assert status is not None and {(instance.state, instance.restarts) for instance in status.instances} == {
         ("finished", 1)
@@ -148,11 +148,11 @@ def test_a_processor_may_be_idle_but_its_handler_may_not_hang(
     with running_job(tmp_path, broker.bootstrap, "hanging", python(PROCESSOR), "--hung-after=4s") as runner:
         shared(client, runner, 1)
         time.sleep(5.5)  # nothing may happen
-        assert runner.instance(0).restarts == 0, runner.tail()
+        assert runner.instance(0).restarts == 0, runner.log_tail()
         with client.producer() as producer:
             producer.send("hanging", b"hang")
         assert "no progress for 4 s" in runner.instance(0, restarts=1).last_error
-        until(lambda: list(client.admin.group_offsets("hanging").values()) == [1], READY_S, runner.tail)
+        until(lambda: list(client.admin.group_offsets("hanging").values()) == [1], READY_S, runner.log_tail)
 
 
 def test_a_runner_whose_instances_have_all_failed_fails(broker: Broker, tmp_path: Path) -> None:
@@ -160,7 +160,7 @@ def test_a_runner_whose_instances_have_all_failed_fails(broker: Broker, tmp_path
     (tmp_path / "script").chmod(0o755)
     with running_job(tmp_path, broker.bootstrap, "loop", ["./script"], "--max-restarts=2") as runner:
         assert runner.wait() == 1
-    assert "instance 0: the process exited with 127, and is given up: it ended 3 times within 60 s" in runner.tail()
+    assert "instance 0: the process exited with 127, and is given up: it ended 3 times within 60 s" in runner.log_tail()
     assert "Exec format error" in runner.log.read_text()
 
 
@@ -255,7 +255,7 @@ def orphan(runner: JobRunner, restarts: int = 0) -> dict[int, str]:
     """The process that DAEMON or ORPHAN has left, with its title. On a Mac that process is not below the runner."""
     runner.instance(0, restarts=restarts)
     told = runner.folder / "orphan"
-    pid = int(until(lambda: told.exists() and told.read_text(), READY_S, runner.tail))
+    pid = int(until(lambda: told.exists() and told.read_text(), READY_S, runner.log_tail))
     told.unlink()
     until(lambda: title_of(pid) == "sleep 3602", READY_S, "the orphan")
     runner.below(pid, Processes())
@@ -287,8 +287,8 @@ def test_the_process_group_ends_with_a_killed_runner(victims: str, broker: Broke
         orphan(runner)
         own = [pid for pid, title in runner.processes().items() if title.startswith("logeion[")]
         pids = [runner.pid, *own] if "all" in victims else [runner.pid]
-        signals.send(pids, signal.SIGSTOP)
-        signals.send(pids, signal.SIGKILL)
+        signals.send_signal(pids, signal.SIGSTOP)
+        signals.send_signal(pids, signal.SIGKILL)
         assert runner.wait() == -signal.SIGKILL
 
 
@@ -338,7 +338,7 @@ def test_an_end_is_final_also_without_an_agent_or_a_note(broker: Broker, tmp_pat
         for name in ("run/.note-1", ".status.json"):
             until(lambda name=name: os.system(f"mkdir {tmp_path}/state/final.here/{name}") == 0, READY_S)
         (tmp_path / "final.here.1").touch()
-        assert runner.wait() == 1 and "cannot be written" in runner.tail()
+        assert runner.wait() == 1 and "cannot be written" in runner.log_tail()
     assert runner.log.read_text().count("began") == 2
 
 
@@ -364,12 +364,12 @@ def test_a_member_waits_for_a_predecessor_that_nobody_has_released(
 def test_no_instance_starts_while_the_cluster_is_down(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     with running_job(tmp_path, f"127.0.0.1:{port}", "early", ["sleep", "3600"]) as runner:
-        until(lambda: "cannot read commands: cannot connect" in runner.log.read_text(), READY_S, runner.tail)
+        until(lambda: "cannot read commands: cannot connect" in runner.log.read_text(), READY_S, runner.log_tail)
         assert "has started" not in runner.log.read_text()
         with running_broker(tmp_path / "broker", "--port", str(port)):
             pid = runner.instance(0).pid
         os.kill(pid, signal.SIGKILL)
-        until(lambda: "cannot find members" in runner.log.read_text(), READY_S, runner.tail)
+        until(lambda: "cannot find members" in runner.log.read_text(), READY_S, runner.log_tail)
         time.sleep(1)  # nothing may happen
         assert runner.log.read_text().count("has started") == 1
         with running_broker(tmp_path / "broker", "--port", str(port)):

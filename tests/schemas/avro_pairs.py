@@ -153,7 +153,7 @@ def value_of(node: Type, chance: Random, depth: int = 0) -> Any:
         branch = chance.choice(node.inner)
         value = value_of(branch, chance, depth + 1)
         bare = branch.kind == "null" or sum(other.kind != "null" for other in node.inner) == 1
-        return value if bare else {branch.label: value}
+        return value if bare else {branch.branch_name: value}
     choices: dict[str, list[Any]] = {
         "null": [None],
         "boolean": [False, True],

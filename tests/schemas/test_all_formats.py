@@ -20,10 +20,10 @@ from logeion.schemas import (
     PayloadError,
     Schema,
     SchemaLimitError,
-    incompatibilities,
+    find_incompatibilities,
     parse,
 )
-from logeion.schemas.framing import prefix, unframe
+from logeion.schemas.framing import encode_schema_prefix, parse_wire_format
 
 
 @cache
@@ -47,12 +47,12 @@ def union(*branches: str) -> Schema:
 )
 def test_each_level_looks_in_its_direction_and_at_its_versions(new: tuple[str, ...], passing: str) -> None:
     versions = [(1, union("null", "string")), (2, union("null", "int"))]
-    assert [level for level in LEVELS if not incompatibilities(level, union(*new), versions)] == passing.split()
-    assert incompatibilities("FULL_TRANSITIVE", union(*new), [(1, union(*new)), (2, union(*new))]) == []
+    assert [level for level in LEVELS if not find_incompatibilities(level, union(*new), versions)] == passing.split()
+    assert find_incompatibilities("FULL_TRANSITIVE", union(*new), [(1, union(*new)), (2, union(*new))]) == []
 
 
 def test_formats_do_not_mix() -> None:
-    (reason,) = incompatibilities("BACKWARD", parse("JSON", "{}"), [(1, union("null"))])
+    (reason,) = find_incompatibilities("BACKWARD", parse("JSON", "{}"), [(1, union("null"))])
     assert reason.rule == "SCHEMA_TYPE_CHANGED"
     with pytest.raises(InvalidSchemaError, match="of type AVRO, not JSON"):
         parse("JSON", "{}", {"other": union("null")})
@@ -69,7 +69,7 @@ def test_a_schema_may_be_a_hundred_levels_deep(format: str) -> None:
     def deep(levels: int) -> str:
         return '{"type":"array","items":' * (levels - 1) + '{"type":"string"}' + "}" * (levels - 1)
 
-    assert incompatibilities("FULL", parse(format, deep(100)), [(1, parse(format, deep(100)))]) == []
+    assert find_incompatibilities("FULL", parse(format, deep(100)), [(1, parse(format, deep(100)))]) == []
     for levels in (101, 30_000):
         with pytest.raises(SchemaLimitError, match="100 levels"):
             parse(format, deep(levels))
@@ -87,7 +87,7 @@ def test_too_many_references_and_too_long_a_chain_of_types_are_refused() -> None
     links = {str(at): {"anyOf": [{"$ref": f"#/definitions/{at + 1}"}]} for at in range(1000)} | {"1000": {}}
     text = json.dumps({"definitions": links, "$ref": "#/definitions/0"})
     with pytest.raises(SchemaLimitError, match="too long a chain"):
-        incompatibilities("BACKWARD", parse("JSON", text), [(1, parse("JSON", "{}"))])
+        find_incompatibilities("BACKWARD", parse("JSON", text), [(1, parse("JSON", "{}"))])
 
 
 WITHOUT_EXTRAS = """
@@ -114,14 +114,14 @@ def test_avro_needs_no_extra_and_the_other_formats_name_theirs() -> None:
 
 
 def test_an_error_is_one_line_and_can_leave_its_process() -> None:
-    error = PayloadError("wrong").within(2).within("a\n\x1b[0m")
+    error = PayloadError("wrong").prepend_path(2).prepend_path("a\n\x1b[0m")
     assert str(pickle.loads(pickle.dumps(error))) == r"field a\n\x1b[0m[2]: wrong"
 
 
 def test_the_wire_format_is_confluents() -> None:
-    assert prefix(258) == b"\0\0\0\1\2"
-    assert prefix(1, [0]) == b"\0\0\0\0\1\0"
-    assert prefix(str(UUID(int=3)), [1, 64]) == b"\1" + bytes(15) + b"\3" + b"\4\2\x80\1"
+    assert encode_schema_prefix(258) == b"\0\0\0\1\2"
+    assert encode_schema_prefix(1, [0]) == b"\0\0\0\0\1\0"
+    assert encode_schema_prefix(str(UUID(int=3)), [1, 64]) == b"\1" + bytes(15) + b"\3" + b"\4\2\x80\1"
 
 
 @given(
@@ -130,23 +130,29 @@ def test_the_wire_format_is_confluents() -> None:
     st.binary(max_size=20),
 )
 def test_a_framed_payload_comes_back(schema_id: int | str, indexes: list[int] | None, payload: bytes) -> None:
-    start = prefix(schema_id, indexes)
-    for framed in (unframe(start + payload), unframe(payload, start)):
+    start = encode_schema_prefix(schema_id, indexes)
+    for framed in (parse_wire_format(start + payload), parse_wire_format(payload, start)):
         assert framed.schema_id == schema_id
-        assert framed.payload("AVRO" if indexes is None else "PROTOBUF") == (payload, tuple(indexes or [0]))
+        assert framed.payload_and_indexes("AVRO" if indexes is None else "PROTOBUF") == (payload, tuple(indexes or [0]))
     with contextlib.suppress(PayloadError):
-        unframe(start[: len(payload)] + payload).payload("PROTOBUF")
+        parse_wire_format(start[: len(payload)] + payload).payload_and_indexes("PROTOBUF")
 
 
 @given(st.text(max_size=9), st.integers(-1, 300), st.integers(0, 300))
 def test_a_reader_takes_protobuf_without_a_path_for_the_first_message(item: str, count: int, far: int) -> None:
     value = {"count": count, "item": item, "far": far}
     payload = nested().encode(value)
-    assert unframe(prefix(1) + payload).payload("PROTOBUF", nested().paths) == (payload, (0,))
+    assert parse_wire_format(encode_schema_prefix(1) + payload).payload_and_indexes(
+        "PROTOBUF", nested().index_paths
+    ) == (payload, (0,))
     for path in ((0,), (1,), (1, 0, 0, 0), (7,), (1, 0, 7)):  # the last two lead to no message
-        assert unframe(prefix(1, path) + payload).payload("PROTOBUF", nested().paths) == (payload, path)
+        assert parse_wire_format(encode_schema_prefix(1, path) + payload).payload_and_indexes(
+            "PROTOBUF", nested().index_paths
+        ) == (payload, path)
 
 
 @pytest.mark.parametrize("payload", [b"", b"\x08\2", b"\x08\2\x12\4\0\0\0\0"], ids=["empty", "no path", "no such path"])
 def test_a_payload_may_look_like_a_protobuf_path(payload: bytes) -> None:
-    assert unframe(prefix(1) + payload).payload("PROTOBUF", nested().paths) == (payload, (0,))
+    assert parse_wire_format(encode_schema_prefix(1) + payload).payload_and_indexes(
+        "PROTOBUF", nested().index_paths
+    ) == (payload, (0,))

@@ -11,8 +11,8 @@ from typing import Any
 import fastavro
 import pytest
 
-from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaLimitError, incompatibilities, parse
-from logeion.wire.varints import uvarint
+from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaLimitError, find_incompatibilities, parse
+from logeion.wire.varints import encode_uvarint
 from tests.schemas.avro_pairs import pair, places, value_of
 
 
@@ -45,7 +45,7 @@ def test_spellings_of_one_schema_are_printed_alike_and_keep_defaults_and_logical
 def test_only_the_normalized_text_ignores_the_order_of_properties() -> None:
     first, second = avro({"type": "int", "a": 1, "b": 2}), avro({"type": "int", "b": 2, "a": 1})
     assert first.text != second.text
-    assert first.normalized() == second.normalized()
+    assert first.normalized_text() == second.normalized_text()
 
 
 def test_a_referenced_type_is_only_named_and_is_read_like_any_other() -> None:
@@ -132,7 +132,7 @@ def test_a_damaged_schema_is_parsed_or_refused_and_nothing_else() -> None:
 def test_a_refusal_names_the_field_the_rule_and_the_remedy_for_each_direction() -> None:
     old = avro(record(lines=array(["null", record("Line", sku="string")])))
     new = avro(record(lines=array(["null", record("Line", price="int")])))
-    backward, forward = map(str, incompatibilities("FULL", new, [(4, old)]))
+    backward, forward = map(str, find_incompatibilities("FULL", new, [(4, old)]))
     assert backward == (
         "The new schema cannot read the data of version 4: field lines[].price: the old schema lacks the field, and "
         "the new schema has no default for it (READER_FIELD_MISSING_DEFAULT_VALUE). Give the field a default, or list "
@@ -169,12 +169,16 @@ def test_values_come_back_and_fastavro_agrees_on_the_bytes() -> None:
 @pytest.mark.parametrize(
     ("document", "payload", "words"),
     [
-        (record(a=array("null")), uvarint(2**62) + b"\0", "field a: .* items are announced"),
-        (record(a=array(array("null"))), b"\x14" + (uvarint(180_000) + b"\0") * 10 + b"\0", "items are announced"),
-        (record(a="string"), uvarint(2**40), "field a: 549,755,813,888 bytes are needed, and 0 are left"),
+        (record(a=array("null")), encode_uvarint(2**62) + b"\0", "field a: .* items are announced"),
+        (
+            record(a=array(array("null"))),
+            b"\x14" + (encode_uvarint(180_000) + b"\0") * 10 + b"\0",
+            "items are announced",
+        ),
+        (record(a="string"), encode_uvarint(2**40), "field a: 549,755,813,888 bytes are needed, and 0 are left"),
         (record(a="bytes"), b"\1", "field a: -1 bytes are needed"),
         (record(a=array(record("L", b="string"))), b"\4\0\2\xff\0", r"field a\[1\].b: the string is not UTF-8"),
-        (record(a="int"), uvarint(2**33), "too large for an int"),
+        (record(a="int"), encode_uvarint(2**33), "too large for an int"),
         (record(a="long"), b"\xff" * 11, "more than 64 bits"),
         (record(a=["null", "int"]), b"\4", "field a: there is no branch number 2"),
         (record(a="boolean"), b"\2", "no boolean"),

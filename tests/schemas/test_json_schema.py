@@ -13,7 +13,7 @@ from typing import Any
 import jsonschema
 import pytest
 
-from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaLimitError, incompatibilities, parse
+from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaLimitError, find_incompatibilities, parse
 
 INTEGER, STRING, NUMBER = {"type": "integer"}, {"type": "string"}, {"type": "number"}
 DRAFT_4 = {"$schema": "http://json-schema.org/draft-04/schema#"}
@@ -25,7 +25,9 @@ def schema(document: Any, references: dict[str, Schema] | None = None) -> Schema
 
 
 def rules(old: Any, new: Any, lenient: bool = False) -> set[str]:
-    return {reason.rule for reason in incompatibilities("BACKWARD", schema(new), [(1, schema(old))], lenient=lenient)}
+    return {
+        reason.rule for reason in find_incompatibilities("BACKWARD", schema(new), [(1, schema(old))], lenient=lenient)
+    }
 
 
 def opened(**properties: Any) -> dict[str, Any]:
@@ -105,7 +107,7 @@ def test_lenient_lets_any_object_gain_and_lose_optional_properties_and_nothing_e
 
 def test_a_refusal_names_the_field_the_rule_and_the_remedy() -> None:
     old, new = (schema(opened(lines={"items": line})) for line in (opened(), opened(price=NUMBER)))
-    (reason,) = map(str, incompatibilities("BACKWARD", new, [(1, old)]))
+    (reason,) = map(str, find_incompatibilities("BACKWARD", new, [(1, old)]))
     assert all(words in reason for words in ("field lines[].price:", "OPEN_CONTENT_MODEL", "LENIENT"))
 
 
@@ -119,7 +121,7 @@ def test_a_verdict_that_rested_on_a_failed_guess_about_a_recursive_type_is_not_k
 
     old = linked(NUMBER) | opened(a=to("first"), b=to("second"))
     new = linked(INTEGER) | opened(a=to("first"), b=to("second"))
-    fields = {reason.field for reason in incompatibilities("BACKWARD", schema(new), [(1, schema(old))])}
+    fields = {reason.field for reason in find_incompatibilities("BACKWARD", schema(new), [(1, schema(old))])}
     assert {"a.value", "b.back.value"} <= fields
 
 
@@ -219,7 +221,7 @@ def test_references_are_found_by_name_by_id_and_by_anchor() -> None:
 
     with pytest.raises(PayloadError, match=r'field line\.price: 0\.5 is not of type "integer"'):
         order(INTEGER).check(b'{"line": {"price": 0.5}}')
-    assert [reason.field for reason in incompatibilities("BACKWARD", order(INTEGER), [(1, order(NUMBER))])] == [
+    assert [reason.field for reason in find_incompatibilities("BACKWARD", order(INTEGER), [(1, order(NUMBER))])] == [
         "line.price"
     ]
 
@@ -337,5 +339,5 @@ def test_a_value_is_checked_when_it_is_written_and_shown_even_if_it_does_not_fit
 
 def test_only_the_normalized_text_ignores_the_order_of_keys() -> None:
     first, second = parse("JSON", '{ "title": "A", "type": "object" }'), parse("JSON", '{"type":"object","title":"A"}')
-    assert first.text == first.normalized() == second.normalized() != second.text
+    assert first.text == first.normalized_text() == second.normalized_text() != second.text
     assert first.record_name() == "A"

@@ -11,7 +11,7 @@ import pytest
 
 from logeion.schemas import InvalidSchemaError, PayloadError, SchemaLimitError, parse
 from logeion.schemas.json_schema import inclusion
-from logeion.schemas.protobuf.options import for_protoc
+from logeion.schemas.protobuf.options import rewrite_options_for_protoc
 from tests.schemas.avro_pairs import pair
 from tests.schemas.test_json_schema import DRAFT_2020, rules, schema
 from tests.schemas.test_protobuf import proto
@@ -47,7 +47,7 @@ def test_an_avro_type_may_be_used_before_its_definition() -> None:
 
 def test_normalizing_sorts_the_keys_within_an_avro_property() -> None:
     text = '{"type":"int","connect.parameters":{"b":[{"y":1,"x":2},0],"a":1}}'
-    assert parse("AVRO", text).normalized() == '{"type":"int","connect.parameters":{"a":1,"b":[{"x":2,"y":1},0]}}'
+    assert parse("AVRO", text).normalized_text() == '{"type":"int","connect.parameters":{"a":1,"b":[{"x":2,"y":1},0]}}'
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_an_option_without_its_import_is_kept() -> None:
     parsed = proto(OPTIONS, syntax="proto2")
     assert parsed.text.count("(a.") == OPTIONS.count("(a.") and "import" not in parsed.text
     assert "[deprecated = true, (a.field).int32.gt = -1, (a.field).(b.c) = YES]" in parsed.text
-    assert parse("PROTOBUF", parsed.serialized()).text == parsed.text
+    assert parse("PROTOBUF", parsed.serialized_text()).text == parsed.text
     with pytest.raises(InvalidSchemaError, match="line 2"):
         proto("option (a) = 1\nmessage M {}")
 
@@ -139,7 +139,7 @@ def test_a_damaged_option_keeps_the_lines_of_its_text() -> None:
         chance = Random(seed)
         at = chance.randrange(len(OPTIONS))
         text = OPTIONS[:at] + chance.choice("(){}[]\"'=;,\n") + OPTIONS[at + chance.choice([0, 1, 5, 999]) :]
-        assert for_protoc(text, {}).partition("\nimport")[0].count("\n") == text.count("\n")
+        assert rewrite_options_for_protoc(text, {}).partition("\nimport")[0].count("\n") == text.count("\n")
 
 
 def test_confluents_option_needs_no_import_in_any_package() -> None:

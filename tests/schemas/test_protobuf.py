@@ -12,9 +12,9 @@ from random import Random
 import pytest
 from google.protobuf import descriptor_pb2, struct_pb2, type_pb2
 
-from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaLimitError, incompatibilities, parse
+from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaLimitError, find_incompatibilities, parse
 from logeion.schemas.protobuf import compiler
-from logeion.wire.varints import uvarint
+from logeion.wire.varints import encode_uvarint
 from tests.schemas.proto_texts import Maker
 
 
@@ -23,7 +23,7 @@ def proto(text: str, references: dict[str, Schema] | None = None, syntax: str = 
 
 
 def reasons(old: Schema, new: Schema) -> list[tuple[str, str]]:
-    return [(reason.field, reason.rule) for reason in incompatibilities("BACKWARD", new, [(1, old)])]
+    return [(reason.field, reason.rule) for reason in find_incompatibilities("BACKWARD", new, [(1, old)])]
 
 
 # The rule, a message's fields, a change that passes, and a change that breaks the rule.
@@ -79,7 +79,7 @@ def test_each_rule_has_a_pair_that_passes_and_one_that_fails(syntax: str) -> Non
 
     old = file(1)
     assert reasons(old, file(2)) == []
-    found = incompatibilities("BACKWARD", file(3), [(1, old)])
+    found = find_incompatibilities("BACKWARD", file(3), [(1, old)])
     for at, (reason, row) in enumerate(zip(found, CHANGES[syntax], strict=True)):
         assert reason.rule == row[0]
         assert f"M{at}." in str(reason) and reason.remedy
@@ -105,10 +105,10 @@ def test_the_printed_text_compiles_to_the_same_descriptor(seeds: range) -> None:
     for seed in seeds:
         schema = parse("PROTOBUF", Maker(seed).file())
         again = parse("PROTOBUF", schema.text)
-        assert again.text == schema.text == parse("PROTOBUF", schema.serialized(), stored=True).text
+        assert again.text == schema.text == parse("PROTOBUF", schema.serialized_text(), stored=True).text
         assert again.file == schema.file, seed
-        normalized = parse("PROTOBUF", schema.normalized())
-        assert normalized.normalized() == schema.normalized()
+        normalized = parse("PROTOBUF", schema.normalized_text())
+        assert normalized.normalized_text() == schema.normalized_text()
         assert reasons(schema, normalized) == reasons(normalized, schema) == []
 
 
@@ -122,7 +122,8 @@ def test_the_descriptor_of_a_generated_class_survives_printing_and_compiling(mod
 def test_the_normalized_text_sorts_fields_and_keeps_the_order_of_messages() -> None:
     schema = proto("message B { bool y = 2; /* gone */ bool x = 1; } message A {}")
     assert (
-        schema.normalized() == 'syntax = "proto3";\n\nmessage B {\n  bool x = 1;\n  bool y = 2;\n}\n\nmessage A {\n}\n'
+        schema.normalized_text()
+        == 'syntax = "proto3";\n\nmessage B {\n  bool x = 1;\n  bool y = 2;\n}\n\nmessage A {\n}\n'
     )
 
 
@@ -162,7 +163,7 @@ def test_a_compiler_that_takes_too_long_is_ended(monkeypatch: pytest.MonkeyPatch
 
 
 def test_a_damaged_descriptor_is_parsed_or_refused_and_nothing_else() -> None:
-    whole = base64.b64decode(order().serialized())
+    whole = base64.b64decode(order().serialized_text())
     for seed in range(500):
         chance, damaged = Random(seed), bytearray(whole)
         damaged[chance.randrange(len(damaged))] = chance.choice([chance.randrange(20), chance.randrange(256)])
@@ -192,7 +193,7 @@ VALUE = {
 
 def test_a_value_comes_back_and_a_path_leads_to_its_message() -> None:
     assert order().decode(order().encode(VALUE)) == VALUE
-    assert order().indexes_of("shop.Order.Line") == order().indexes_of("Order.Line") == (0, 1)
+    assert order().message_indexes_of("shop.Order.Line") == order().message_indexes_of("Order.Line") == (0, 1)
     assert order().record_name((0, 1)) == order().record_name((0, 0)) == "shop.Order.Line"
     assert order().decode(b"\x0a\1x", (0, 1)) == {"sku_name": "x", "count": 0}
     with pytest.raises(PayloadError, match=r"no message at the path \[1\]"):
@@ -204,7 +205,7 @@ def test_a_value_comes_back_and_a_path_leads_to_its_message() -> None:
 def nested(depth: int) -> bytes:
     payload = b""
     for _ in range(depth):
-        payload = b"\x32" + uvarint(len(payload)) + payload
+        payload = b"\x32" + encode_uvarint(len(payload)) + payload
     return payload
 
 
@@ -214,7 +215,7 @@ def nested(depth: int) -> bytes:
         (b"\x08\1", "field id: the schema has string, and the payload has a varint"),
         (b"\x12\3\x0a\1\xff", "field lines.sku_name: the string is not UTF-8"),
         (b"\x12\2\x15\0" + b"\x0a\2ab", "field lines.count: 4 bytes are needed, and 1 are left"),
-        (b"\x0a" + uvarint(2**40), "field id: 1,099,511,627,776 bytes are needed"),
+        (b"\x0a" + encode_uvarint(2**40), "field id: 1,099,511,627,776 bytes are needed"),
         (b"\x2a\1\x80", "field codes: the payload ends too early"),
         (b"\0", "start no field"),
         (b"\x7b" * 200, "nested more than 100"),
@@ -242,7 +243,7 @@ def test_a_payload_that_passes_the_check_is_one_that_googles_library_reads() -> 
         damaged[chance.randrange(len(damaged))] = chance.randrange(256)
         with contextlib.suppress(PayloadError):
             order().check(bytes(damaged))
-            order()._new((0,)).ParseFromString(bytes(damaged))
+            order()._new_message((0,)).ParseFromString(bytes(damaged))
             passed += 1
             json.dumps(order().decode(bytes(damaged)), allow_nan=False)
     assert 100 < passed < 900

@@ -32,7 +32,7 @@ from logeion.actors.gateway.groups import membership
 from logeion.actors.settings.sections import GroupsSection
 from logeion.client import answers, clock, positions
 from logeion.client.aio import subscriber
-from logeion.client.aio.subscriber import Subscriber, source_of, typed
+from logeion.client.aio.subscriber import Subscriber, to_topic_objects, transaction_source_for
 from logeion.client.consumer import handout, joining
 from logeion.client.errors import ClosedError
 from logeion.client.positions import TopicPartition
@@ -102,14 +102,14 @@ class Coordinator:
         self._tokens = itertools.count(1)
         self._waiting: dict[int, asyncio.Future[Any]] = {}
 
-    async def ask(self, _: str, message: Any, *__: object) -> Any:
+    async def call_coordinator(self, _: str, message: Any, *__: object) -> Any:
         token = next(self._tokens)
         answer = self._waiting[token] = asyncio.get_running_loop().create_future()
         self._follow(self.machine.handle(token, message, Now(clock.now(), 0), f"member-{token}"))
         return await answer
 
     def tick(self) -> None:
-        self._follow(self.machine.elapsed(Now(clock.now(), 0)))
+        self._follow(self.machine.on_timer(Now(clock.now(), 0)))
         clock.call_later(1.0, self.tick)
 
     def _follow(self, step: Step) -> None:
@@ -146,7 +146,7 @@ class Network(FakeCluster):
                 commit = m.CommitOffsets(
                     group="g", generation=body.generation_id_or_member_epoch, member_id=body.member_id, offsets=[]
                 )
-                self.codes[8] = [(await groups.ask("g", commit)).code]
+                self.codes[8] = [(await groups.call_coordinator("g", commit)).code]
                 if self.world.policy and self.world.random.random() < 0.1:
                     self.codes[8] = [CoordinatorLoadInProgressError.code]
                 answer = self._commit(body, False)
@@ -208,7 +208,7 @@ class Program:
         self.network = Network(world)
         self.consumer: Subscriber[Any, Any] = Subscriber(
             self.network,
-            typed([Topic("a", value=int, on_decode_error=world.policy) if world.policy else "a"]),
+            to_topic_objects([Topic("a", value=int, on_decode_error=world.policy) if world.policy else "a"]),
             group_id="g",
             auto_offset_reset="earliest",
             enable_auto_commit=self.automatic,
@@ -325,17 +325,17 @@ class Program:
 
     async def transact(self, places: list[tuple[int, int]]) -> None:
         """The consumer's steps in ``producer.transaction(consumer)``. The work counts only if that is committed."""
-        source, world = source_of(self.consumer), self.world
+        source, world = transaction_source_for(self.consumer), self.world
         await self.process()
         if not world.calm and self.random.random() < 0.2:
             return await source.rewind()
         try:
-            member, offsets = source.identity, source.offsets()
+            member, offsets = source.group_identity, source.collect_offsets_to_commit()
         except IllegalGenerationError:
             return await source.rewind()
         await asyncio.sleep(self.random.uniform(0, world.latency_s))
         commit = m.CommitOffsets(group="g", generation=member.generation, member_id=member.member_id, offsets=[])
-        if (await world.coordinator.ask("g", commit)).code:
+        if (await world.coordinator.call_coordinator("g", commit)).code:
             return await source.rewind()
         world.worked.update(places)
         world.finished.update(places)
@@ -343,7 +343,7 @@ class Program:
         world.check_commits()
         world.check_committed(places, "their transaction")
         await asyncio.sleep(self.random.uniform(0, world.latency_s))
-        source.committed()
+        source.on_offsets_committed()
 
 
 class World(logging.Handler):

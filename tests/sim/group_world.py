@@ -72,7 +72,7 @@ class Host:
             self.machine.replay(record)
         self.machine.topics = {TOPIC: (TOPIC_ID, PARTITIONS)}
         self.machine.migrates = True
-        self.machine.loaded(world.now())
+        self.machine.on_loaded(world.now())
 
     def handle(self, token: int, request: Message) -> None:
         fresh = f"member-{next(self.world.ids)}"
@@ -82,7 +82,7 @@ class Host:
     def tick(self) -> None:
         if self.alive and self.world.time >= self.machine.deadline:
             before = self.machine.membership
-            self._follow(self.machine.elapsed(self.world.now()), before)
+            self._follow(self.machine.on_timer(self.world.now()), before)
 
     def _follow(self, step: object, before: ClassicGroup | ConsumerGroup | None) -> None:
         after = self.machine.membership

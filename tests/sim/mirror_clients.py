@@ -70,7 +70,7 @@ class Operator(Person):
             follow_start=self.world.plan.follow_start,
         )
         # ``create_mirror`` would draw an id that the seed does not decide.
-        await self.admin._command(mirrors.Create(self.world.fresh_id(), definition, mirrors.Secrets()))
+        await self.admin._send_command(mirrors.Create(self.world.fresh_id(), definition, mirrors.Secrets()))
 
     async def pause(self, seconds: float) -> None:
         await self.admin.pause_mirror(MIRROR)

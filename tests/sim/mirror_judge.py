@@ -23,7 +23,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from logeion.actors.coordinator.records import OffsetValue
-from logeion.actors.coordinator.stored import Stored, assemble
+from logeion.actors.coordinator.stored import Stored, assemble_group_records
 from logeion.actors.metadata.mirrors import MirrorStop
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.wire import mirrors
@@ -204,7 +204,7 @@ class MirrorJudge:
         self.world.count("trimmed inside a batch" if first and offset > first.base else "trimmed")
 
     def _offsets(self, batch: Batch) -> None:
-        for record in assemble(map(Stored.of, records_of(batch))):
+        for record in assemble_group_records(map(Stored.from_record, records_of(batch))):
             if isinstance(value := record.value, OffsetValue):
                 index = record.key.partition
                 ledger, positions = self.ledgers[index], self.source.logs[index].positions

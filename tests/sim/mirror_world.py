@@ -95,7 +95,7 @@ def drawn(seed: int) -> Settings:
 
 
 class _Target(UserCluster):
-    async def _open(self, address: Address, learned_from: str) -> Connection:
+    async def _connect_after_backoff(self, address: Address, learned_from: str) -> Connection:
         """Simulated Gateways have no socket for consoles, and ask for no password."""
         there = Address(f"host-{address.port}", 9092)
         return await Connection.open(
@@ -104,7 +104,7 @@ class _Target(UserCluster):
 
 
 class _LocalMirror(local.LocalMirror):
-    async def _keep(self, what: str, job: Callable[[], Awaitable[None]]) -> None:
+    async def _run_with_restarts(self, what: str, job: Callable[[], Awaitable[None]]) -> None:
         """The product survives a bug in a job. The seed must fail all the same."""
 
         async def watched() -> None:
@@ -116,7 +116,7 @@ class _LocalMirror(local.LocalMirror):
                     process.soon(process.failed, error)
                 raise
 
-        await super()._keep(what, watched)
+        await super()._run_with_restarts(what, watched)
 
 
 class MirrorProcess(Faulty):

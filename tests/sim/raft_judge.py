@@ -133,7 +133,7 @@ class Judge:
             raise Violated(f"{old.number} still has its lease of term {raft.term}, yet another voter leads")
         self.replaced_within_lease.add(raft.term)
         replaced_at = min((at for term, at in self.elected_at.items() if term > raft.term), default=self.world.time)
-        if leader.confirmed_at(raft, raft.role, old.now) >= old.shift + replaced_at * old.rate:
+        if leader.reads_confirmed_until(raft, raft.role, old.now) >= old.shift + replaced_at * old.rate:
             raise Violated(f"{old.number} confirms reads in term {raft.term} that came after the next election")
 
     def _is_complete(self, host: Host) -> bool:

@@ -22,7 +22,7 @@ from functools import partial
 import msgspec
 
 from logeion.actors.controller.raft.effects import AppendLog, Effects, SaveSnapshot, SaveVote, TruncateLog, Write
-from logeion.actors.controller.raft.log import continued
+from logeion.actors.controller.raft.log import entries_matching_snapshot
 from logeion.actors.controller.raft.machine import Raft
 from logeion.actors.controller.raft.roles import Leader
 from logeion.actors.controller.raft.state import RaftSettings, Stored
@@ -122,7 +122,7 @@ class Host:
             return
         self.life += 1
         disk = self.disk
-        disk.entries = continued(disk.snapshot, disk.entries)
+        disk.entries = entries_matching_snapshot(disk.snapshot, disk.entries)
         stored = Stored(disk.term, disk.voted_for, disk.snapshot, list(disk.entries), disk.blank)
         known = max(disk.snapshot.term, disk.entries[-1].term if disk.entries else 0)
         if known > disk.term:

@@ -67,14 +67,14 @@ def test_a_partition_waits_for_the_second_member_of_its_last_isr():
     stage = short_copy_and_a_node_away()
     start(stage, 2)
     stage.restored()
-    assert not stage.judge.image.losses
+    assert not stage.judge.image.unacknowledged_losses
 
 
 def test_an_operator_who_cannot_wait_gets_the_longest_log_and_a_loss_to_acknowledge():
     stage = short_copy_and_a_node_away()
     stage.faults.ask_controller(m.ElectLeaders(unclean=True))
     assert stage.leader().host == 3
-    assert "elected uncleanly" in stage.judge.image.losses["t-0"]
+    assert "elected uncleanly" in stage.judge.image.unacknowledged_losses["t-0"]
     start(stage, 2)
     stage.restored()
     acknowledge(stage)
@@ -83,7 +83,7 @@ def test_an_operator_who_cannot_wait_gets_the_longest_log_and_a_loss_to_acknowle
 def acknowledge(stage):
     change = m.ConfigChange(key="t-0", operation="delete")
     stage.faults.ask_controller(m.AlterConfigs(resource="broker", name="losses", changes=[change]))
-    stage.wait(lambda: not stage.judge.image.losses)
+    stage.wait(lambda: not stage.judge.image.unacknowledged_losses)
 
 
 def only_node_3_has_the_last_record():
@@ -110,7 +110,7 @@ def test_a_follower_does_not_cut_committed_records_that_it_cannot_set_aside():
 
     with mock.patch.object(ProcessFiles, "link", link):
         stage.hosts[3].start()
-        stage.wait(lambda: stage.judge.image.losses)
+        stage.wait(lambda: stage.judge.image.unacknowledged_losses)
         stage.pause(3)
         assert stage.content(3) == stage.sound
     stage.wait(lambda: stage.content(3) != stage.sound)
@@ -120,7 +120,7 @@ def test_a_follower_cuts_committed_records_only_after_the_loss_is_in_the_metadat
     stage = only_node_3_has_the_last_record()
     stage.hosts[3].start()
     stage.wait(lambda: stage.content(3) != stage.sound)
-    assert "offsets 59 to 59: node 3 keeps them in t-0.cut" in stage.judge.image.losses["t-0"]
+    assert "offsets 59 to 59: node 3 keeps them in t-0.cut" in stage.judge.image.unacknowledged_losses["t-0"]
 
 
 def test_a_member_that_kept_running_leads_without_a_comparison():
@@ -230,8 +230,8 @@ def test_an_operator_does_not_get_the_member_that_cannot_open_its_log():
 def test_a_loss_renews_the_slice_of_its_own_partition_only():
     stage, dirty = Stage(), Dirty()
     for subject in ("t-0", "node 2", "deleted-0"):
-        dirty.note(ConfigChanged(resource=LOSS, name="", key=subject, value="lost"))
-    assert dirty.take([stage.key, ("other", 0)], stage.judge.image) == [stage.key]
+        dirty.mark_affected(ConfigChanged(resource=LOSS, name="", key=subject, value="lost"))
+    assert dirty.pop_dirty_keys([stage.key, ("other", 0)], stage.judge.image) == [stage.key]
 
 
 def test_the_member_that_returns_first_with_a_rolled_back_disk_waits_for_the_other():

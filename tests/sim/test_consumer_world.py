@@ -51,7 +51,7 @@ def return_to_the_last_skip(progress):
 BESIDE_BAD_RECORDS = {
     "a skipped record sets the commit back": (
         ReadProgress,
-        "committable",
+        "committable_offset",
         property(return_to_the_last_skip),
         "goes back",
     ),
@@ -59,8 +59,13 @@ BESIDE_BAD_RECORDS = {
 }
 PLANTED = BESIDE_BAD_RECORDS | {
     "a commit in on_revoked includes the current record": (Subscriber, "commits_current", True, "unfinished records"),
-    "no heartbeats during callbacks": (Member, "_heartbeats", lambda _: contextlib.nullcontext(), "lost|repeated"),
-    "no commit in a rebalance": (Member, "_last_commit", commit_only_if_stable, "are (repeated|not committed)"),
+    "no heartbeats during callbacks": (
+        Member,
+        "_background_heartbeats",
+        lambda _: contextlib.nullcontext(),
+        "lost|repeated",
+    ),
+    "no commit in a rebalance": (Member, "_commit_on_close", commit_only_if_stable, "are (repeated|not committed)"),
     "a rebalance ends a pause": (Controls, "is_paused", lambda *_: False, "a paused consumer"),
 }
 

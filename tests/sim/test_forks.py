@@ -65,7 +65,7 @@ def test_the_nodes_that_return_later_remove_nothing_and_the_loss_is_noted(same_t
             stage.hosts[node].start()
         stage.pause(12)
     image = stage.controller().image
-    assert sorted(image.losses) == ["node 1", "node 4"] and sorted(image.brokers) == [2, 3]
+    assert sorted(image.unacknowledged_losses) == ["node 1", "node 4"] and sorted(image.brokers) == [2, 3]
     assert logs(stage.hosts[1]) == before and stage.crashes == []
     host = stage.down(1)
     host.disk.remove(DIRECTORY)
@@ -114,7 +114,7 @@ def test_a_voter_that_has_lost_only_the_end_of_its_log_elects_no_older_log():
     for node in (2, 3):
         stage.hosts[node].start()
     stage.pause(10)
-    assert not any(controller.member.decides for controller in stage.controllers())
+    assert not any(controller.member.is_active_controller for controller in stage.controllers())
     late.start()
     stage.restored()
 
@@ -122,8 +122,8 @@ def test_a_voter_that_has_lost_only_the_end_of_its_log_elects_no_older_log():
 def test_a_history_is_bounded_and_contradicts_none_of_its_own_earlier_states():
     image, states = MetadataImage(), [history.History(5)]
     for offset in range(10, 3000, 10):
-        image.apply_all(history.next_part(image, offset, str(offset)))
-        states.append(history.of(image, offset + 5))
+        image.apply_all(history.next_part_records(image, offset, str(offset)))
+        states.append(history.from_image(image, offset + 5))
     assert len(states[-1].parts) == history.PARTS_MAX
     assert not any(states[-1].contradicts(state) or state.contradicts(states[-1]) for state in states)
     assert history.History(states[-9].end + 6, states[-9].parts).contradicts(states[-1])
@@ -146,4 +146,4 @@ def test_a_node_that_has_followed_the_forked_leader_does_not_put_that_leader_out
     stage.pause(0.3)
     stage.network.heal()
     stage.pause(15)
-    assert list(stage.controller().image.losses) == ["node 1"]
+    assert list(stage.controller().image.unacknowledged_losses) == ["node 1"]

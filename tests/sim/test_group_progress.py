@@ -6,7 +6,7 @@ import pytest
 
 from logeion.actors.coordinator.watch import STUCK_S
 from logeion.actors.storage.tail import STATE_S
-from logeion.console.progress import STUCK_MS, Bounds, judge
+from logeion.console.progress import STUCK_MS, Bounds, assess_progress
 from tests.sim.test_groups_on_cluster import Scene
 from tests.sim.world.coordinators import CoordinatorProcess
 
@@ -57,6 +57,6 @@ def test_a_lagging_group_is_still_working_after_its_coordinator_has_moved(monkey
         group = second.shell.index.watch.groups["group-0"]
         known = group.partitions[key]
         history = known.make_history(group.sampled_at)
-        assert not history.missed and not history.has_failed and history.assigned_ms < STUCK_MS
+        assert not history.missed and not history.members_left_stuck and history.assigned_ms < STUCK_MS
     assert second.host != first.host and history.behind
-    assert judge("", 0, known.committed, Bounds(0, known.end, 0), known.member, history).progress == "working"
+    assert assess_progress("", 0, known.committed, Bounds(0, known.end, 0), known.member, history).progress == "working"

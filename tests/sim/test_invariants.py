@@ -34,7 +34,10 @@ def test_each_offset_and_epoch_of_a_replica_is_checked_after_a_step() -> None:
 
 @pytest.mark.parametrize(
     ("protocol", "group", "method", "field"),
-    [("classic", ClassicGroup, "_renew_session", "behind"), ("consumer", ConsumerGroup, "advance", "epoch")],
+    [
+        ("classic", ClassicGroup, "_renew_session", "behind"),
+        ("consumer", ConsumerGroup, "advance_member_epoch", "epoch"),
+    ],
 )
 def test_a_member_that_is_ahead_of_its_group_is_noticed(
     protocol: str, group: type, method: str, field: str, monkeypatch: pytest.MonkeyPatch

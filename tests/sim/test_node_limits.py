@@ -36,7 +36,7 @@ def granted(stage: Stage, claimants: list[GatewayProcess], most: int) -> int:
     """Each claims one connection, all at the same moment."""
     results: list[bool] = []
     for gateway in claimants:
-        gateway.run(limits_of(gateway).claim, {ADDRESS: most}, results.append)
+        gateway.run(limits_of(gateway).claim_slot, {ADDRESS: most}, results.append)
     stage.wait(lambda: len(results) == len(claimants))
     stage.pause(0.1)
     return sum(results)
@@ -49,7 +49,7 @@ def test_gateways_that_claim_at_once_never_exceed_the_limit() -> None:
         held += granted(stage, gateways * 20, most)
         assert most - len(gateways) < held <= most
         held += granted(stage, gateways[:1] * 3, most)
-        assert [held, *(limits_of(gateway).count(ADDRESS) for gateway in gateways)] == [most] * 4
+        assert [held, *(limits_of(gateway).node_wide_count(ADDRESS) for gateway in gateways)] == [most] * 4
 
 
 @pytest.mark.parametrize("victim", range(3))
@@ -60,7 +60,7 @@ def test_only_the_counts_of_a_killed_gateway_end(victim: int) -> None:
     gateways[victim].kill()
     (successor,) = set(gateways_of(stage)) - set(gateways)
     assert granted(stage, [successor] * 6, 6) == 2
-    assert [limits_of(gateway).count(ADDRESS) for gateway in gateways_of(stage)] == [6] * 3
+    assert [limits_of(gateway).node_wide_count(ADDRESS) for gateway in gateways_of(stage)] == [6] * 3
 
 
 def test_a_gateway_that_hangs_keeps_its_counts_and_delays_the_others_once() -> None:
@@ -100,8 +100,8 @@ def test_request_time_at_several_gateways_pauses_a_new_connection_at_most_a_seco
     stage.pause(0.5)
     for gateway in gateways:
         buckets = limits_of(gateway).buckets
-        bucket = buckets.of_client({everyone: {REQUEST_TIME: 100.0}}, REQUEST_TIME, "ANONYMOUS", "")
-        gateway.run(buckets.take, bucket, 1000.0, gateway.loop.time(), REQUEST_PAUSE_S)
+        bucket = buckets.bucket_for_client({everyone: {REQUEST_TIME: 100.0}}, REQUEST_TIME, "ANONYMOUS", "")
+        gateway.run(buckets.consume, bucket, 1000.0, gateway.loop.time(), REQUEST_PAUSE_S)
     stage.pause(0.1)
     client, began = Client(stage, gateways[0]), stage.engine.time
     client.timeout_ms = 30_000

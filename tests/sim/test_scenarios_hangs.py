@@ -47,7 +47,9 @@ def test_a_leader_whose_disk_hangs_is_replaced_and_returns_with_its_disk() -> No
 def test_a_node_whose_disk_hangs_has_its_gateways_refuse_clients_without_a_gap() -> None:
     stage = Stage(gateways=1, **DEFAULT_TIMEOUTS)
     spans: list[tuple[float, float]] = []
-    stage.a_gateway(1).shell.port.refuse = lambda seconds, _: spans.append((now := stage.engine.time, now + seconds))
+    stage.a_gateway(1).shell.port.refuse_connections_for = lambda seconds, _: spans.append(
+        (now := stage.engine.time, now + seconds)
+    )
     over = stage.hosts[1].disk.hangs_until = stage.engine.time + 8.0
     stage.pause(10.0)
     assert spans[0][0] < over - 2.5 and over < spans[-1][1] < over + 1.1
@@ -130,4 +132,4 @@ def test_a_partition_whose_every_disk_hangs_goes_on_without_a_loss(assigned: lis
         stage.hosts[node].disk.hangs_until = stage.engine.time + 8.0
     stage.send(producer, 3)
     stage.calm()
-    assert not stage.hosts[2].processes["node"].shell.machine.image.losses
+    assert not stage.hosts[2].processes["node"].shell.machine.image.unacknowledged_losses

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.second_tier
 
 def quorum_leader(stage: Stage) -> Process:
     stage.controller()
-    return next(controller for controller in stage.controllers() if controller.member.decides)
+    return next(controller for controller in stage.controllers() if controller.member.is_active_controller)
 
 
 @pytest.mark.parametrize("seed", range(1, 4))

@@ -28,7 +28,7 @@ def at_rest(monkeypatch: pytest.MonkeyPatch, configs: dict[str, str]) -> tuple[S
     stage.faults.ask_controller(m.AlterConfigs(resource="topic", name=TOPIC, changes=changes))
     replicas: list[Any] = [stage.leader(), *map(stage.follower, stage.followers())]
     pass_time(stage, 1.0)
-    assert all(replica.log.resting for replica in replicas)
+    assert all(replica.log.is_suspended for replica in replicas)
     return stage, replicas
 
 
@@ -55,4 +55,4 @@ def test_retention_reaches_logs_at_rest(monkeypatch: pytest.MonkeyPatch) -> None
     stage, replicas = at_rest(monkeypatch, {"retention.ms": "4000"})
     assert replicas[0].log.start_offset == 0
     stage.judge.trimming(replicas[0].host, stage.truth, 3, 3)
-    stage.wait(lambda: all(replica.log.start_offset == 3 and replica.log.resting for replica in replicas))
+    stage.wait(lambda: all(replica.log.start_offset == 3 and replica.log.is_suspended for replica in replicas))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from logeion.actors import messages as m
-from logeion.actors.controller.isr import alter
+from logeion.actors.controller.isr import alter_isr
 from logeion.actors.partition.effects import ProposeIsr
 from logeion.actors.replica.machine import Dial
 from logeion.wire.errors import (
@@ -92,13 +92,15 @@ def test_a_replica_with_an_empty_disk_is_not_taken_back_by_a_late_proposal() -> 
     leads = stage.leader().host
     stage.network.block([(leads, emptied), (emptied, leads)])
     host.start()
-    stage.wait(lambda: stage.judge.image.brokers[emptied].broker_epoch > before and stage.judge.image.eligible(emptied))
+    stage.wait(
+        lambda: stage.judge.image.brokers[emptied].broker_epoch > before and stage.judge.image.is_eligible(emptied)
+    )
     assert emptied not in stage.isr and emptied in late.isr
     again = proposal(stage, late.isr, isr_epochs=late.isr_epochs)
     assert refused(stage, again) == IneligibleReplicaError.code
     # The same with the epoch of its new registration would be taken: the epochs are what is looked at.
     fresh = proposal(stage, late.isr)
-    assert alter(stage.controller().image, fresh) is not None
+    assert alter_isr(stage.controller().image, fresh) is not None
     stage.calm()
     log = stage.follower(emptied).log
     assert log is not None and log.end_offset == 3
@@ -163,7 +165,7 @@ def test_a_proposal_that_was_committed_but_not_answered_does_no_harm_when_it_is_
     stage.wait(lambda: leader.machine.progress.isr.partition_epoch == stage.truth.newest.partition_epoch)  # type: ignore[union-attr]
     isr = leader.machine.progress.isr
     number = isr.propose(isr.committed | {away})
-    isr.answered(number, InvalidUpdateVersionError.code, leader.now)
+    isr.on_proposal_response(number, InvalidUpdateVersionError.code, leader.now)
     assert away in isr.maximal, "nobody knows: it counts until the log tells"
     slice = leader.machine.progress.slice
     newer = m.Slice(
@@ -173,7 +175,7 @@ def test_a_proposal_that_was_committed_but_not_answered_does_no_harm_when_it_is_
             "applied": slice.applied + 1,
         }
     )
-    isr.heard(newer, leader.now)
+    isr.on_slice_changed(newer, leader.now)
     assert isr.maximal == frozenset(slice.isr)
 
 
@@ -186,10 +188,10 @@ def test_a_slice_that_says_nothing_new_interrupts_nothing() -> None:
     start, dial = leader.machine.offsets.epoch_start, follower.machine.dial
     assert not [
         effect
-        for effect in leader.machine.slice_changed(leader.machine.progress.slice, leader.now)
+        for effect in leader.machine.on_slice_changed(leader.machine.progress.slice, leader.now)
         if type(effect) is ProposeIsr
     ]
-    effects = follower.machine.slice_changed(follower.machine.slice, follower.now)
+    effects = follower.machine.on_slice_changed(follower.machine.slice, follower.now)
     assert not [effect for effect in effects if isinstance(effect, Dial)]
     hung = stage.followers()[1]
     stage.follower(hung).freeze()

@@ -147,14 +147,14 @@ def test_a_fetch_reply_of_a_leader_that_was_left_is_ignored() -> None:
     follower, old = stage.follower(node), stage.leader()
     machine = follower.machine
     old_epoch, heard = machine.slice.leader_epoch, []
-    honest = machine.answered
+    honest = machine.on_fetch_response
 
     def answered(dial: int, answer: m.LogFetched, size: int, now: float) -> list[Effect]:
         effects = honest(dial, answer, size, now)
         heard.append((answer.epoch, size, machine.slice.leader_epoch, machine._fetching, effects))
         return effects
 
-    machine.answered = answered  # type: ignore[method-assign]
+    machine.on_fetch_response = answered  # type: ignore[method-assign]
     lane = old.machine.progress.followers[node].lane
     assert isinstance(lane, SimLane)
     lane.port.delay(1.0)
@@ -190,10 +190,10 @@ def test_an_answer_of_another_epoch_counts_for_nothing_whoever_gives_it() -> Non
         ):
             stage.wait(lambda: machine._fetching)
             told = m.Watermark(epoch=other, high_watermark=9, log_start=1)
-            assert machine.watermark(machine.dial, told, follower.now) == []
-            effects = machine.answered(machine.dial, answer, 0, follower.now)
+            assert machine.on_leader_watermark(machine.dial, told, follower.now) == []
+            effects = machine.on_fetch_response(machine.dial, answer, 0, follower.now)
             assert [type(effect) for effect in effects] == [Hangup], "it dials anew, and does nothing else"
-            follower.run(follower.shell.serving._run, effects)
+            follower.run(follower.shell.serving._run_effects, effects)
     assert (machine.end, machine.high_watermark, machine.log_start) == (end, watermark, 0)
     stage.calm()
 
@@ -239,12 +239,12 @@ def test_a_fetch_that_diverges_is_no_progress() -> None:
         max_bytes=1000,
         wait_ms=500,
     )
-    [told] = [effect for effect in machine.fetched(known.lane, fetch, leader.now) if isinstance(effect, Tell)]
+    [told] = [effect for effect in machine.on_follower_fetch(known.lane, fetch, leader.now) if isinstance(effect, Tell)]
     assert isinstance(told.message, m.LogFetched)
     assert (told.message.diverging_epoch, told.message.diverging_end) == (0, 0)
     assert (known.end, machine.high_watermark, machine.isr) == before
     persisted = m.Persisted(epoch=machine.epoch, incarnation=known.incarnation, durable_end=9)
-    machine.persisted(known.lane, persisted, leader.now)
+    machine.on_follower_persisted(known.lane, persisted, leader.now)
     assert known.end <= 3 and machine.high_watermark == before[1]
 
 
@@ -273,7 +273,9 @@ def test_a_fetch_before_the_log_start_is_out_of_range_even_if_it_diverges() -> N
         wait_ms=500,
     )
     known.acknowledged = -1
-    [told] = [effect for effect in leader.machine.fetched(known.lane, fetch, leader.now) if isinstance(effect, Tell)]
+    [told] = [
+        effect for effect in leader.machine.on_follower_fetch(known.lane, fetch, leader.now) if isinstance(effect, Tell)
+    ]
     assert isinstance(told.message, m.LogFetched) and told.message.code == OffsetOutOfRangeError.code
     assert told.message.diverging_epoch == -1
 
@@ -294,7 +296,7 @@ def test_a_follower_that_begins_anew_far_ahead_can_lead_at_once() -> None:
     assert stage.said(f"{behind}:replica/t-0 begins anew at 45") == 1
     for node in [node for node in stage.hosts if node != behind]:
         stage.down(node)
-        if node in stage.isr and stage.judge.image.eligible(node):
+        if node in stage.isr and stage.judge.image.is_eligible(node):
             stage.wait(lambda node=node: not stage.hosts[node].up)  # type: ignore[misc]
     for node in stage.voters:
         if node != behind and node != leader.host:
@@ -318,18 +320,18 @@ def test_a_roll_exactly_at_the_watermark_exposes_nothing() -> None:
     for node in stage.followers():
         stage.follower(node).freeze()
     watermark = log.high_watermark
-    while log.active.size:
+    while log.active_segment.size:
         stage.append(leader)
         log.roll()
-    rolled = log.active.base
+    rolled = log.active_segment.base
     stage.append(leader)
     assert log.high_watermark == watermark < rolled < log.end_offset
-    segment, position = log.watermark.position()
+    segment, position = log.watermark.file_position()
     advanced = stage.ask(leader, m.Watch(epoch=leader.machine.epoch, offset=-1))
     assert isinstance(advanced, m.Advanced)
     assert (advanced.high_watermark, advanced.segment, advanced.position) == (watermark, segment, position)
     readable = log.segments[segment]
-    assert [header.next_offset for _, header in readable.walk(position)][:1] in ([], [watermark + 1])
+    assert [header.next_offset for _, header in readable.walk_batches(position)][:1] in ([], [watermark + 1])
     stage.calm()
 
 
@@ -338,13 +340,13 @@ def test_a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_from_
     monkeypatch: pytest.MonkeyPatch, recent: int, sweep_s: float
 ) -> None:
     """KAFKA-14616, KAFKA-12257. A snapshot lacks the old topic, so then only the sweep finds its directory."""
-    sweep = Sweeper.sweep
+    sweep = Sweeper.remove_stale_directories
 
     async def slow_sweep(*arguments: Any) -> None:
         await asyncio.sleep(sweep_s)  # nothing may happen to the new replica in this virtual time
         await sweep(*arguments)
 
-    monkeypatch.setattr(Sweeper, "sweep", slow_sweep)
+    monkeypatch.setattr(Sweeper, "remove_stale_directories", slow_sweep)
     monkeypatch.setattr(subscribers, "RECENT_RECORDS", recent)
     stage = Stage(voters=1 if sweep_s else 3)
     producer = stage.producer()
@@ -478,12 +480,14 @@ def test_only_the_leader_is_read_from() -> None:
     def fetched(node: int) -> FetchedPartition:
         cluster: Any = SimpleNamespace(node=node, image=images[node], controller_id=1, access=None)
         cluster.config = Config(node=NodeSection(rack="here"))
-        cluster.advertised = lambda local: ("host", 9092)
-        cluster.leader_code = partial(ClusterView.leader_code, cluster)
+        cluster.advertised_address = lambda local: ("host", 9092)
+        cluster.leader_error_code = partial(ClusterView.leader_error_code, cluster)
         partitions: Any = SimpleNamespace(cluster=cluster, links={})
-        partitions.led = partial(Partitions.led, partitions)
-        partitions.route = lambda name, by_id: Route(images[node].topics[name], Counters())
-        partitions.link = lambda *_: served.append(node) or (_ for _ in ()).throw(UnknownServerError("led"))
+        partitions.link_if_leader = partial(Partitions.link_if_leader, partitions)
+        partitions.topic_route = lambda name, by_id: Route(images[node].topics[name], Counters())
+        partitions.get_or_create_link = lambda *_: (
+            served.append(node) or (_ for _ in ()).throw(UnknownServerError("led"))
+        )
         asked = AskedPartition(0, -1, 0, 1_000)
         call: Any = SimpleNamespace(
             cluster=cluster,
@@ -495,7 +499,7 @@ def test_only_the_leader_is_read_from() -> None:
             exchange=SimpleNamespace(header=SimpleNamespace(api_version=16), connection=Client()),
         )
         reading = _Reading(call, final=False, leadership=Leadership.CONFIRMED)
-        reading.read()
+        reading.read_partitions()
         [topics] = reading.response.responses
         return topics.partitions[0]
 

@@ -27,7 +27,7 @@ def kept_after_the_end(stage, process, parts_of) -> list[str]:
     process.kill()
     stage.pause(1.0)
     # A real worker does this for each actor that has ended.
-    process.shell.detach()
+    process.shell.break_reference_cycles()
     return [type(part()).__name__ for part in parts if part() is not None]
 
 

@@ -211,7 +211,7 @@ def test_a_node_that_was_cut_off_during_the_promotion_commits_no_older_offset_af
         ledger, processes = stage.mirror.ledgers[0], stage.hosts[1].processes
         stage.log.commit(10)
         stage.wait(lambda: ledger.position == 10)
-        mirror = processes["mirror/1"].shell.mirrors.named(MIRROR)
+        mirror = processes["mirror/1"].shell.mirrors.get_running_mirror(MIRROR)
         mirror.target.deadline_s, commit = 15.0, mirror.sync._groups.commit
 
         async def cut_off(group: str, offsets: Any, metadata: Any) -> None:

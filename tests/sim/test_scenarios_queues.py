@@ -315,7 +315,9 @@ def test_a_fetch_without_room_for_records_fixes_the_start_of_a_new_group() -> No
 def test_a_record_that_is_returned_unsent_loses_no_attempt() -> None:
     stage = QueueStage(jobs=1)
     # The gateway's first read finds nothing, as after a compaction has replaced the file.
-    read, misses = FetchCall._read, [[]]
-    with mock.patch.object(FetchCall, "_read", lambda *arguments: misses.pop() if misses else read(*arguments)):
+    read, misses = FetchCall._read_acquired_records, [[]]
+    with mock.patch.object(
+        FetchCall, "_read_acquired_records", lambda *arguments: misses.pop() if misses else read(*arguments)
+    ):
         assert stage.take(stage.worker()).count == 1 and not misses
     stage.finish()

@@ -202,7 +202,7 @@ def test_one_long_pause_of_a_voter_hardly_lengthens_its_timeouts() -> None:
     stage = Stage(workers=1, voters=3, starves=True, **DEFAULT_TIMEOUTS)
     stage.controller()
     voters = [host.processes["controller"] for host in stage.hosts.values()]
-    [leader] = [voter for voter in voters if voter.shell.member.decides]
+    [leader] = [voter for voter in voters if voter.shell.member.is_active_controller]
     starve(leader, 20.0, 20.0)
     stage.pause(21.0)
-    assert max(voter.shell.member.raft.slack(voter.loop.time()) for voter in voters) <= 0.05
+    assert max(voter.shell.member.raft.timeout_slack_s(voter.loop.time()) for voter in voters) <= 0.05

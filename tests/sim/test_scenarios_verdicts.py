@@ -47,7 +47,7 @@ def test_a_restart_of_the_node_actor_fences_nobody_even_if_a_lane_closes_meanwhi
     host.processes.pop("node").die(-9)
     controller = host.processes["controller"]
     if role != "observer":
-        controller.run(controller.shell.peers.retire, controller.shell.peers.in_use[0], "for the test")
+        controller.run(controller.shell.peers.close_when_drained, controller.shell.peers.active_keys[0], "for the test")
     stage.pause(GONE_S / 2)
     host._after_fork("node", host.tree)
     stage.pause(2.0)
@@ -79,7 +79,7 @@ def test_the_false_verdict_of_one_voter_deposes_no_leader() -> None:
     stage.network.reject(leader.host, [node], reset=False)
     stage.wait(lambda: stage.hosts[node].processes["controller"].member.leader < 0, limit=0.1)
     stage.pause(2.0)
-    assert leader.member.decides and leader.member.raft.term == term
+    assert leader.member.is_active_controller and leader.member.raft.term == term
     stage.calm()
 
 

@@ -101,5 +101,5 @@ def test_two_of_three_voters_found_a_cluster_and_the_third_joins_it() -> None:
     for nodes in ((2, 3), (1,)):
         for node in nodes:
             world.hosts[node].start()
-        world.run_until(lambda nodes=nodes: all(map(world.judge.image.eligible, nodes)), 15.0)
+        world.run_until(lambda nodes=nodes: all(map(world.judge.image.is_eligible, nodes)), 15.0)
     assert world.voters == (1, 2, 3) and world.crashes == []

@@ -183,7 +183,7 @@ class TieringJudge:
         ends[key, new.source.tier_id] = max(ends.get((key, new.source.tier_id), 0), new.remote_end)
         if not self._is_current(new):
             return
-        if new.writer < old.writer:
+        if new.writer_rank < old.writer_rank:
             raise Violated(f"S2: {who} replaces one of epoch {old.epoch}")
         if new.removed or (aside and not self.world.settings.unclean):
             raise Violated(f"S3: {who} gives up records without cause")
@@ -246,11 +246,11 @@ class TieringJudge:
         assert manifest is not None
         prefix, named = manifest.source.prefix, dict[str, int]()
         list(self._batches(prefix, manifest.spans, named))
-        stems = ((name, names.parse(name)) for name in named if name.endswith(names.CHUNK))
+        stems = ((name, names.parse_stem(name)) for name in named if name.endswith(names.CHUNK))
         return [
             prefix + name
             for name, stem in stems
-            if stem and stem.end <= offset and not any(aside.keeps(stem) for aside in manifest.set_aside)
+            if stem and stem.end <= offset and not any(aside.may_contain(stem) for aside in manifest.set_aside)
         ]
 
     def has_freed(self, truth: Truth, offset: int) -> bool:
@@ -299,8 +299,8 @@ class TieringJudge:
                 return late
             expected |= {manifest.source.prefix + name for name in self.named[manifest.source.prefix]}
             # The failed attempts among set-aside segments go with these.
-            stems = ((key, names.parse(key.removeprefix(manifest.source.prefix))) for key in world.bucket.objects)
-            expected |= {key for key, stem in stems for aside in manifest.set_aside if stem and aside.keeps(stem)}
+            stems = ((key, names.parse_stem(key.removeprefix(manifest.source.prefix))) for key in world.bucket.objects)
+            expected |= {key for key, stem in stems for aside in manifest.set_aside if stem and aside.may_contain(stem)}
         # A node that dies in its check of the store leaves one small object, which its next check replaces.
         left = sorted(key for key in world.bucket.objects.keys() - expected if PROBES not in key)
         return f"nothing names {left}" if left else ""

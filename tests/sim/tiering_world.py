@@ -239,8 +239,8 @@ class TieringWorld(TransactionWorld):
             ours, theirs = (names.partition_prefix(cluster, *where) for cluster in (image.cluster_id, "other"))
             for key in (
                 f"{ours}0-notes",
-                ours + names.Stem(0, 1, 9, 0, 0).chunk(0),
-                theirs + names.Stem(0, 1, 0, 0, 0).chunk(0),
+                ours + names.Stem(0, 1, 9, 0, 0).chunk_name(0),
+                theirs + names.Stem(0, 1, 0, 0, 0).chunk_name(0),
             ):
                 self.tiers.foreign.add(key)
                 self.bucket.put(key, b"foreign")

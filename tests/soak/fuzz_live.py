@@ -382,7 +382,7 @@ def main(arguments: list[str] | None = None) -> int:
         "fuzz": "live node",
         "when": datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds"),
         "commit": commit.stdout.strip(),
-        "build": builds.available().name,
+        "build": builds.choose_build().name,
         "python": platform.python_version(),
     }
     line = json.dumps(about | figures)

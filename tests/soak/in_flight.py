@@ -120,7 +120,7 @@ class Sending(Workload):
         until(
             lambda: self._client.done() or self._end_offset() > 0,
             30,
-            lambda: f"the first record of {self.name}\n{self.cluster.tail()}",
+            lambda: f"the first record of {self.name}\n{self.cluster.log_tail()}",
         )
 
     def kill_leader(self) -> None:
@@ -130,14 +130,14 @@ class Sending(Workload):
         leader = cluster.leader(key)
         cluster.kill(leader)
         self.kills += 1
-        until(lambda: cluster.leader(key).epoch > leader.epoch, 30, cluster.tail)
+        until(lambda: cluster.leader(key).epoch > leader.epoch, 30, cluster.log_tail)
         time.sleep(self.chance.uniform(*BETWEEN_S))
         if self.kills % 4 == 0:
             cluster.wait_healthy()
 
     def finish(self) -> None:
         self._over.set()
-        until(self._client.done, 90, lambda: f"the end of {self.name}\n{self.cluster.tail()}")
+        until(self._client.done, 90, lambda: f"the end of {self.name}\n{self.cluster.log_tail()}")
         self._client.result()
         self.cluster.wait_healthy()
 

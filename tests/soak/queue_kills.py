@@ -121,7 +121,9 @@ class Jobs(Workload):
             return sum(worker.counts.get("acknowledged ok", 0) for worker in self.workers)
 
         wanted = confirmed() + answers
-        until(lambda: confirmed() >= wanted, PROGRESS_S, lambda: f"confirmations\n{self.cluster.tail()}", pause_s=0.02)
+        until(
+            lambda: confirmed() >= wanted, PROGRESS_S, lambda: f"confirmations\n{self.cluster.log_tail()}", pause_s=0.02
+        )
 
     def inject(self, victim: str) -> None:
         until(partial(self._kill, victim), PROGRESS_S, f"a running {victim}", pause_s=0.05)

@@ -47,7 +47,7 @@ def test_the_address_of_a_cut_off_node_still_leads_to_the_others_and_to_the_admi
         cluster.ask("chaos", "partition", str(VICTIM), "--for", "10m", "--yes")
         until(lambda: refuses(cluster), WITHIN_S)
         assert "this node is cut off: it cannot reach nodes [1, 2]" in (tmp_path / f"log-{VICTIM}").read_text()
-        (details,) = cluster.commands[VICTIM].read_details()["nodes"]
+        (details,) = cluster.commands[VICTIM].read_node_details()["nodes"]
         with SecuredClient(details["endpoints"]["SASL_SSL"]["address"], files.context()) as secured:
             assert not secured.log_in("SCRAM-SHA-256", files.conversation("SCRAM-SHA-256")).error_code
             assert len(secured.ask(METADATA, 12, apis.MetadataRequest(topics=[])).brokers) == 3

@@ -44,7 +44,7 @@ def list_groups_led_by(cluster: Served, leader: int) -> dict[str, bool]:
 
     def are_listed() -> bool:
         for command in cluster.commands.values():
-            address = command.read_details()["nodes"][0]["admin"][0]
+            address = command.read_node_details()["nodes"][0]["admin"][0]
             with urllib.request.urlopen(f"http://{address}/api/groups", timeout=WITHIN_S) as answer:
                 if {row["name"] for row in json.load(answer)["rows"]} != idle.keys():
                     return False

@@ -77,7 +77,7 @@ class Tiered(Workload):
             self.load.check()
             return condition()
 
-        until(holds, WITHIN_S, lambda: f"{what}:\n{self.cluster.complaint()}\n{self.cluster.tail()}", pause_s=0.1)
+        until(holds, WITHIN_S, lambda: f"{what}:\n{self.cluster.complaint()}\n{self.cluster.log_tail()}", pause_s=0.1)
 
     def replicas(self) -> list[Path]:
         cluster = self.cluster
@@ -128,7 +128,9 @@ class Tiered(Workload):
         self.wait(lambda: cluster.actors("partition", node=node, name=key), "the new replica as leader")
 
     def reassign(self, where: logeion.TopicPartition, nodes: list[int]) -> None:
-        errors = run_client(self.cluster.bootstrap, WITHIN_S, lambda to: Operations(to).reassign({where: nodes}))
+        errors = run_client(
+            self.cluster.bootstrap, WITHIN_S, lambda to: Operations(to).reassign_partitions({where: nodes})
+        )
         assert errors == {where: None}, errors
 
     # The end

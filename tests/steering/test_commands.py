@@ -138,7 +138,7 @@ def test_a_node_with_a_fault_loses_its_leaders_until_heal(cluster, run, verb, st
     eventually(lambda: others.json("tree")["nodes"][0]["state"] == state, state)
     run("chaos heal")
     cluster.wait_healthy()
-    assert bool(host.living([gateway])) == (verb != "kill")
+    assert bool(host.running_pids([gateway])) == (verb != "kill")
 
 
 @pytest.mark.second_tier

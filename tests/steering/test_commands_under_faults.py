@@ -71,6 +71,6 @@ def test_a_topic_that_is_deleted_while_it_moves_leaves_no_throttle(cluster, run)
     [("consume orders | head", 2), ("consume t -f > file", 2), ("group describe '|'", 0), ("consume t -g |", 0)],
 )
 def test_the_shell_takes_no_pipe_for_a_name(line, code, monkeypatch):
-    monkeypatch.setattr("logeion.cli.kit.profiles.keep", lambda profile: None)
-    monkeypatch.setattr(Session, "_command", lambda self, words: 0)
+    monkeypatch.setattr("logeion.cli.kit.profiles.set_process_default", lambda profile: None)
+    monkeypatch.setattr(Session, "_run_cli_command", lambda self, words: 0)
     assert Session("127.0.0.1:1", 1, "table").run(line) == code

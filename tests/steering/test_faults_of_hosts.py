@@ -175,10 +175,10 @@ def test_a_slow_processor_rests_four_times_as_long_as_it_works(monkeypatch):
     monkeypatch.setattr("logeion.actors.runtime.faults.host_faults.time", clock)
     loop = asyncio.new_event_loop()
     host_faults = HostFaults(loop, "worker")
-    host_faults.change([fault("slow-cpu", 1, factor=5)])
+    host_faults.set_faults([fault("slow-cpu", 1, factor=5)])
     end = time.thread_time() + 0.1
     while time.thread_time() < end:
         loop.run_until_complete(asyncio.sleep(0))
-    host_faults.change([])
+    host_faults.set_faults([])
     loop.close()
     assert 0.3 < sum(rests) < 0.5

@@ -11,7 +11,7 @@ from tests.steering.conftest import eventually
 
 
 def get(cluster, path, node=1):
-    return httpx.get(cluster._node(node)["console"].rstrip("/") + path, timeout=30)
+    return httpx.get(cluster._node_details(node)["console"].rstrip("/") + path, timeout=30)
 
 
 def shown(cluster):

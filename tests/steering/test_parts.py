@@ -18,8 +18,8 @@ from logeion.actors.lanes import network_faults, traces
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.lanes.taps import LEASE_S, Taps
 from logeion.actors.node.chaos import targets
-from logeion.actors.runtime.output.recent_log import RecentLog, without_bytes
-from logeion.actors.tree.options import Options, settings
+from logeion.actors.runtime.output.recent_log import RecentLog, redact_bytes
+from logeion.actors.tree.options import Options, load_settings
 from logeion.cli.actors.tree_lines import tree_lines
 from logeion.cli.scenarios.file import read_scenario
 from logeion.cli.scenarios.report import Played, Seen, make_report
@@ -85,14 +85,14 @@ class HeldLane:
     def __init__(self, verb):
         self.got, self.loop = [], Loop()
         self.faults = network_faults.NetworkFaults(self.loop)
-        self.faults.change([fault(verb, Target(1))])
+        self.faults.set_faults([fault(verb, Target(1))])
 
     def arrive(self, data):
         scratch = bytearray(data)
-        assert self.faults.holds(self, 0, m.Ping(), Frame(memoryview(scratch), None))
+        assert self.faults.hold_if_delayed(self, 0, m.Ping(), Frame(memoryview(scratch), None))
         scratch[:] = bytes(len(data))
 
-    def heard(self, number, message, frame, released):
+    def receive_message(self, number, message, frame, released):
         self.got.append(bytes(frame.view))
 
     def close(self, reason):
@@ -105,7 +105,7 @@ def test_delayed_messages_keep_their_order_and_their_bytes():
         lane.loop.advance(0.25)
         lane.arrive(data)
     assert lane.got == [b"a"]
-    lane.faults.change([])
+    lane.faults.set_faults([])
     assert lane.got == [b"a", b"b", b"c"] and not lane.loop.timers
 
 
@@ -117,7 +117,7 @@ def test_a_partition_loses_messages_only_with_their_lane(monkeypatch, seconds, h
     lane.arrive(b"b")
     lane.loop.advance(seconds)
     assert not lane.got
-    lane.faults.change([])
+    lane.faults.set_faults([])
     assert (lane.closed, lane.got) == (lost, [] if lost else [b"a", b"b"])
 
 
@@ -140,19 +140,21 @@ def test_a_fault_affects_only_the_lanes_of_its_targets(affected, peer, expected)
 
 
 def test_only_up_allows_faults_by_default():
-    assert settings(Options()).config.chaos.enabled and not settings(Options(guarded=True)).config.chaos.enabled
+    assert (
+        load_settings(Options()).config.chaos.enabled and not load_settings(Options(guarded=True)).config.chaos.enabled
+    )
 
 
 @pytest.mark.parametrize("secret", ["hunter2", b"hunter2", ["hunter2"], {"hunter2": "hunter2"}, (b"hunter2",)])
 def test_a_trace_shows_no_text_but_names(secret):
     for kind in m.AnyMessage.__args__:
         fields = {name: "name" if name in traces.SHOWN_TEXTS else secret for name in kind.__struct_fields__}
-        shown = traces.summary(kind(**fields))
+        shown = traces.summarize_message(kind(**fields))
         assert shown.startswith(kind.__name__) and "hunter" not in shown
 
 
 def test_a_trace_shows_a_short_list_of_numbers():
-    assert traces._value("isr", [1, 2], 0) == "[1,2]"
+    assert traces._format_field("isr", [1, 2], 0) == "[1,2]"
 
 
 @pytest.mark.plain_build
@@ -161,7 +163,7 @@ def test_a_trace_counts_what_it_leaves_out_and_ends_when_it_is_not_read(monkeypa
     monkeypatch.setattr(traces, "time", SimpleNamespace(monotonic=loop.time, time_ns=lambda: 0))
     taps.read_trace(loop, LEADER.actor, 0)
     for _ in range(traces.LINES_PER_S + 7):
-        taps.note("in", HeldLane, 1, m.Ping(), ())
+        taps.trace_message("in", HeldLane, 1, m.Ping(), ())
     loop.advance(1)
     last, note = taps.read_trace(loop, LEADER.actor, traces.LINES_PER_S - 1)
     assert last.text == "#1 Ping" and note.text.startswith("7 more") and taps.on
@@ -171,7 +173,7 @@ def test_a_trace_counts_what_it_leaves_out_and_ends_when_it_is_not_read(monkeypa
 
 @given(st.binary())
 def test_a_log_line_quotes_no_bytes(data):
-    assert without_bytes(f"topic 'b' has {data!r} at 3") == "topic 'b' has <bytes> at 3"
+    assert redact_bytes(f"topic 'b' has {data!r} at 3") == "topic 'b' has <bytes> at 3"
 
 
 def test_the_last_error_names_the_exception_without_its_bytes():
@@ -179,14 +181,17 @@ def test_the_last_error_names_the_exception_without_its_bytes():
     logger.addHandler(recent := RecentLog("worker/1.1", errors.append))
     logger.critical("actor ends actor=partition/t-10", exc_info=KeyError(b"private"))
     assert [error.summary for error in errors] == ["KeyError: <bytes>"]
-    assert recent.of("partition/t-10", 0) and not recent.of("partition/t-1", 0)
+    assert recent.lines_for_actor("partition/t-10", 0) and not recent.lines_for_actor("partition/t-1", 0)
 
 
 @given(st.text(st.sampled_from("a@1/:² "), max_size=6))
 def test_any_group_can_be_named_with_its_node(group):
     target = Target(1, f"coordinator/{group}", 7)
-    assert targets.find(target.name, [NodeTree(node=1, state="running", actors=[row(target.actor)])], 1) == target
-    assert (targets.searched(target.name), targets.node_in(target.name)) == (target.actor, 1)
+    assert (
+        targets.resolve_target(target.name, [NodeTree(node=1, state="running", actors=[row(target.actor)])], 1)
+        == target
+    )
+    assert (targets.actor_search_text(target.name), targets.parse_node_id(target.name)) == (target.actor, 1)
 
 
 def test_long_and_hostile_names_fit_a_narrow_terminal():

@@ -22,7 +22,7 @@ def shown(top, second, written, groups=(), overview=OVERVIEW, attention=None):
         {"name": name, "written": end, "size": 0, "problem": "", "internal": False} for name, end in written.items()
     ]
     answers = ({"rows": rows, "total": len(rows), "at_ms": second * 1000} for rows in (topics, groups))
-    picture = top.picture(overview, *answers, Tree(chaos=False, nodes=[], faults=[]), attention=attention)
+    picture = top.build_screen(overview, *answers, Tree(chaos=False, nodes=[], faults=[]), attention=attention)
     return "\n".join(" ".join(line.plain.split()) for line in picture(80, 20))
 
 
@@ -64,7 +64,7 @@ def test_a_queue_is_marked_without_workers_and_when_its_dead_letters_are_held():
         figures = (("alone", 0, 0), ("held", 1, 3), ("passing", 1, second % 2))
         rows = [{"name": name, "members": members, "archiving": held, **counts} for name, members, held in figures]
         queues = {"rows": rows, "total": 3, "at_ms": second * 1000}
-        picture = top.picture(OVERVIEW, empty, empty, Tree(chaos=False, nodes=[], faults=[]), queues)
+        picture = top.build_screen(OVERVIEW, empty, empty, Tree(chaos=False, nodes=[], faults=[]), queues)
         marked = re.findall(
             r"(\w+) .* (no workers|dead letters held)", "\n".join(line.plain for line in picture(120, 20))
         )

@@ -143,7 +143,9 @@ class Version:
         rows = [state.parts(*row) for row in driver._stores[0].items(state.topic.name)]
         keys = [state.topic.decode_key(key) for key, _ in rows]
         if self.place in ("window", "session"):
-            return {int(key): state._total(totals[0])[0] for key, (_, totals) in zip(keys, rows, strict=True)}
+            return {
+                int(key): state._decode_aggregate(totals[0])[0] for key, (_, totals) in zip(keys, rows, strict=True)
+            }
         values = self._in_handler(driver, lambda: [state.get(key) for key in keys])
         if self.place == "timer":
             values = [at_ms - driver.now_ms - 1 for at_ms in values]

@@ -12,7 +12,7 @@ from typing import Any
 
 import logeion
 from logeion import Record, Start, Topic, streams
-from logeion.client.blocking.background import background
+from logeion.client.blocking.background import get_background_loop
 from logeion.client.consumer.consumer import Consumer
 from logeion.client.net.coordinators import GROUP, Coordinator
 from logeion.wire import apis
@@ -81,7 +81,7 @@ class Scene(contextlib.ExitStack):
                 return [topic.read(where, raw) async for where, raw in consumer]
 
         def enough() -> list[list[Record[Any, Any]]]:
-            found = background().run(read())
+            found = get_background_loop().run(read())
             return [found] if len(found) >= count else []
 
         def errors() -> str:
@@ -109,7 +109,7 @@ class Scene(contextlib.ExitStack):
         """Removes all members, as the end of their sessions would."""
         members = [apis.MemberIdentity("", member.instance_id) for member in self.admin.group(self.name).members]
         request = apis.LeaveGroupRequest(group_id=self.name, members=members)
-        background().run(Coordinator(self.client.cluster, GROUP, self.name).ask(LEAVE_GROUP, request))
+        get_background_loop().run(Coordinator(self.client.cluster, GROUP, self.name).send_request(LEAVE_GROUP, request))
 
     def make_again(self, topic: str) -> None:
         self.admin.delete_topic(topic)

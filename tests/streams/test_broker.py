@@ -22,7 +22,7 @@ import logeion
 from logeion import Topic, TopicPartition, streams
 from logeion.client import instance
 from logeion.client.consumer.life import State
-from logeion.client.partitioner import by_crc32
+from logeion.client.partitioner import partition_by_crc32
 from logeion.client.producer.transaction_requests import TransactionRequests
 from logeion.streams.cluster import runtime
 from logeion.streams.cluster.runtime import COMMIT_STEPS, Runtime
@@ -149,7 +149,7 @@ def test_a_dead_letter_is_part_of_the_transaction(scene: Scene, monkeypatch: pyt
 def test_a_commit_with_an_unknown_result_ends_the_run_and_the_next_start_finds_out(
     scene: Scene, monkeypatch: pytest.MonkeyPatch, took_effect: bool
 ) -> None:
-    counter, end = scene.counter(), TransactionRequests.end
+    counter, end = scene.counter(), TransactionRequests.end_transaction
 
     async def unanswered(requests: TransactionRequests, *, commit: bool) -> None:
         if took_effect:
@@ -160,7 +160,7 @@ def test_a_commit_with_an_unknown_result_ends_the_run_and_the_next_start_finds_o
     scene.run(counter.processor)
     scene.send(counter.source, "a")
     with monkeypatch.context() as patch, pytest.raises(logeion.TransactionPendingError):
-        patch.setattr(TransactionRequests, "end", unanswered)
+        patch.setattr(TransactionRequests, "end_transaction", unanswered)
         scene.run(counter.processor)
     scene.send(counter.source, "a")
     assert scene.run(counter.processor).records == 2 - took_effect
@@ -384,7 +384,9 @@ def test_changelogs_are_compacted_in_small_segments_and_follow_the_tasks_partiti
             producer.send(counter.source, "", key)
     scene.run(counter.processor)
     changes = scene.read(counter.counts.topic, len(KEYS))
-    assert {record.key: record.partition for record in changes} == {key: by_crc32(key.encode(), 3) for key in KEYS}
+    assert {record.key: record.partition for record in changes} == {
+        key: partition_by_crc32(key.encode(), 3) for key in KEYS
+    }
     for topic in counter.processor.changelogs:
         configs = {setting.name: setting.value for setting in scene.admin.topic_configs(topic)}
         assert configs["cleanup.policy"] == "compact"
@@ -657,7 +659,7 @@ def test_a_view_refuses_to_give_a_wrong_answer(scene: Scene, monkeypatch: pytest
     with streams.view(scene.client, counter.counts) as view:
         assert (view["a"], "c" in view) == (1, False)
         with monkeypatch.context() as patch, pytest.raises(logeion.ClosedError):
-            patch.setattr(view, "_background", types.SimpleNamespace(elsewhere=True))  # as in a forked child
+            patch.setattr(view, "_background", types.SimpleNamespace(is_in_forked_child=True))  # as in a forked child
             view.get("a")
         for read in (lambda: view["b"], lambda: list(view.values())):
             with pytest.raises(streams.StreamsError, match="several tasks"):

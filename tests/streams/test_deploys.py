@@ -16,7 +16,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 import logeion
 from logeion import Acl, Topic, aio, streams
-from logeion.client.blocking.background import background
+from logeion.client.blocking.background import get_background_loop
 from logeion.streams import Driver, StreamsError
 from logeion.streams.cluster import runtime
 from logeion.streams.deploys import checks
@@ -74,7 +74,7 @@ def test_generated_changes_give_no_silent_difference(changes: int) -> None:
 
 
 def test_the_judge_of_generated_changes_sees_a_missing_comparison(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checks.Comparison, "fault", lambda *_: None)
+    monkeypatch.setattr(checks.Comparison, "find_mismatch", lambda *_: None)
     with pytest.raises(AssertionError, match="seed"):
         class_changes.run(1000)
 
@@ -443,4 +443,4 @@ def test_a_view_refuses_an_asyncio_client(scene: Scene) -> None:
             streams.view(client, keeper(scene, int)[1])
 
     with pytest.raises(logeion.errors.ConfigError, match=r"logeion\.connect"):
-        background().run(view())
+        get_background_loop().run(view())

@@ -37,7 +37,7 @@ def test_look_ups_equal_a_model_though_both_inputs_are_disordered(seed: int, com
         if commits:
             return driver.send(topic, value, key, timestamp_ms=at_ms)
         for name in processor.sources:
-            machine.arrived(name, Fetched([RawRecord(0, at_ms, key, value)] * (name == topic.name), 1, 0, True))
+            machine.on_fetched(name, Fetched([RawRecord(0, at_ms, key, value)] * (name == topic.name), 1, 0, True))
         return work(machine)
 
     for now_ms in range(20, 170):

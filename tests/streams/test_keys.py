@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from logeion import Topic
-from logeion.client.partitioner import by_crc32, by_murmur2
+from logeion.client.partitioner import by_murmur2, partition_by_crc32
 from logeion.streams import Driver, Processor, StreamsError, Tumbling
 from logeion.streams.cluster.runtime import Runtime
 from logeion.streams.task import keys
@@ -50,10 +50,10 @@ def joining(*repaired: str, key_of: Callable[[Any], Key] = lambda order: order.k
 @pytest.mark.parametrize(
     ("users", "orders", "named"),
     [
-        ((by_crc32,), (), "users"),
+        ((partition_by_crc32,), (), "users"),
         ((), (by_md5,), "orders"),
         ((by_murmur2, " "), (), "users"),
-        ((by_md5,), (by_crc32,), "users and orders"),
+        ((by_md5,), (partition_by_crc32,), "users and orders"),
     ],
 )
 def test_a_dozen_keys_show_a_join_that_misses_and_a_repartition_mends_it(users: Any, orders: Any, named: str) -> None:
@@ -67,7 +67,7 @@ def test_a_dozen_keys_show_a_join_that_misses_and_a_repartition_mends_it(users: 
     assert found(joining(*named.split())) == list(range(12))
 
 
-@pytest.mark.parametrize("writer", [(by_crc32,), (by_md5,), (by_murmur2, " ")])
+@pytest.mark.parametrize("writer", [(partition_by_crc32,), (by_md5,), (by_murmur2, " ")])
 def test_inputs_of_one_foreign_rule_work_unless_only_one_is_repartitioned(writer: Any, caplog: Any) -> None:
     driver, half = joining(), joining("users")
     for topic in (USERS, ORDERS):
@@ -78,7 +78,7 @@ def test_inputs_of_one_foreign_rule_work_unless_only_one_is_repartitioned(writer
 
 
 @pytest.mark.parametrize(
-    ("users", "orders"), [((), (by_md5,)), ((by_murmur2, " "), ()), ((by_crc32, " "), (by_murmur2, " "))]
+    ("users", "orders"), [((), (by_md5,)), ((by_murmur2, " "), ()), ((partition_by_crc32, " "), (by_murmur2, " "))]
 )
 def test_a_known_rule_shows_the_fault_though_the_samples_share_no_key(users: Any, orders: Any) -> None:
     driver = joining()
@@ -106,7 +106,7 @@ def test_inputs_that_share_no_state_by_key_may_lie_anywhere(caplog: pytest.LogCa
     totals = processor.table("totals", key=int, value=int)
     processor.on(spread)(lambda record, task: totals.__setitem__(task.partition, totals.get(task.partition, 0) + 1))
     driver = Driver(processor, 4)
-    send(driver, USERS, range(30), by_crc32)
+    send(driver, USERS, range(30), partition_by_crc32)
     send(driver, ORDERS, range(30))
     for number in range(16):
         driver.send(spread, 1, number // 4, partition=number % 4)
@@ -148,14 +148,16 @@ def test_a_table_by_another_key_warns_once(in_timer: bool, caplog: pytest.LogCap
 def test_a_sample_is_bounded_and_keeps_early_and_recent_keys() -> None:
     sample = keys.Sample(Topic("in", key=int), 4)
     for number in range(3 * keys.KEYS_MAX):
-        sample.add(number, keys.Seen(number, 0, b"%d" % number))
+        sample.add_key(number, keys.Seen(number, 0, b"%d" % number))
     assert len(sample.keys) <= keys.KEYS_MAX and {0, number} <= sample.keys.keys()
 
 
 @pytest.mark.parametrize("running", [False, pytest.param(True, marks=pytest.mark.second_tier)])
 def test_a_process_sees_the_keys_of_the_tasks_of_others(scene: Scene, monkeypatch: Any, running: bool) -> None:
-    counter, follow = scene.counter(partitions=2), Runtime._follow
-    monkeypatch.setattr(Runtime, "_follow", lambda self, claims: follow(self, {0: claims[0]} if claims else {}))
+    counter, follow = scene.counter(partitions=2), Runtime._apply_assignment
+    monkeypatch.setattr(
+        Runtime, "_apply_assignment", lambda self, claims: follow(self, {0: claims[0]} if claims else {})
+    )
     scene.send(counter.source, "a", partition=0)
     if running:
         process = scene.start(counter.processor)

@@ -9,7 +9,7 @@ import pytest
 
 from logeion import Topic, TopicPartition, streams
 from logeion.cli.backups import create
-from logeion.client.blocking.background import background
+from logeion.client.blocking.background import get_background_loop
 from logeion.client.consumer import starts
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.errors import ConnectionLostError
@@ -89,12 +89,12 @@ def test_a_processor_that_worked_during_the_back_up_goes_on_exactly(
     counter = scene.counter()
     send_with_gaps(scene, counter, 2)
     run_to(scene, counter.processor, 3)
-    earlier = background().run(create._positions(scene.client.cluster))
+    earlier = get_background_loop().run(create._fetch_group_positions(scene.client.cluster))
 
     async def positions(cluster: object) -> create.Positions:
         return earlier
 
-    monkeypatch.setattr(create, "_positions", positions)
+    monkeypatch.setattr(create, "_fetch_group_positions", positions)
     send_with_gaps(scene, counter, 2)
     run_to(scene, counter.processor, 7)
     send_with_gaps(scene, counter, 2)
@@ -154,17 +154,17 @@ def test_a_repartitioned_input_and_a_history_are_restored(
         monkeypatch.setattr(Repartitioning, "delete_before", lambda *_, at_once: asyncio.sleep(0))
     scene.run(processor)
     scene.send(source, "abcd", 0, timestamp_ms=20)
-    extend = create._extend
+    extend = create._extend_copies
 
     async def extend_late(*arguments: Any) -> None:
         """The processor deletes records of its repartition topic before they are copied."""
-        monkeypatch.setattr(create, "_extend", extend)
+        monkeypatch.setattr(create, "_extend_copies", extend)
         await asyncio.to_thread(scene.run, processor)
         await extend(*arguments)
 
     if works_meanwhile:
         monkeypatch.setattr(Repartitioning, "delete_before", delete_before)
-        monkeypatch.setattr(create, "_extend", extend_late)
+        monkeypatch.setattr(create, "_extend_copies", extend_late)
     save(scene)
     delete(scene)
     restore(scene)
@@ -205,8 +205,8 @@ def test_checkpoints_are_not_restored_beside_a_restored_changelog_that_has_grown
 
 def test_an_offset_is_translated_only_where_that_is_sure() -> None:
     def places(end: int, topic_id: str = "old") -> list[int | None]:
-        metadata = own_offsets.restored(5, end, "old", 10, 20)
-        return [own_offsets.translated(metadata, topic_id, offset) for offset in (9, 10, 12, 20, 30)]
+        metadata = own_offsets.format_restore_metadata(5, end, "old", 10, 20)
+        return [own_offsets.translate_restored_offset(metadata, topic_id, offset) for offset in (9, 10, 12, 20, 30)]
 
     assert (places(15), places(9), places(15, "other")) == ([None, 5, 7, 15, 15], [None, 5, None, 9, 9], [None] * 5)
 
@@ -246,8 +246,8 @@ def test_a_processor_without_state_goes_back_once_even_if_the_reset_keeps_the_me
     scene.send(source, "abc")
     run_to(scene, processor, 3)
     tp, groups = TopicPartition(source.name, 0), GroupOffsets(scene.client.cluster)
-    metadata = background().run(groups.committed(scene.name))[tp].metadata
-    background().run(groups.commit(scene.name, {tp: 1}, {tp: metadata}))
+    metadata = get_background_loop().run(groups.committed(scene.name))[tp].metadata
+    get_background_loop().run(groups.commit(scene.name, {tp: 1}, {tp: metadata}))
     assert [scene.run(processor).records for _ in range(2)] == [2, 0]
     assert scene.values(sink, 5) == list("abcbc")
 

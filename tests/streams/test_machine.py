@@ -17,7 +17,7 @@ from logeion.streams.machine import Machine
 from logeion.streams.state import rows, store
 from logeion.streams.state.stored_schemas import Schemas
 from logeion.streams.state.stream_time import MARK_HEADER, Mark, StreamTime, Times
-from logeion.streams.task.changelogs import checkpoint_of
+from logeion.streams.task.changelogs import load_checkpoint
 from logeion.streams.task.inputs import Fetched
 from logeion.wire.records import Record as RawRecord
 from tests.streams.programs import PAY_MS, Counter, Order, Shop
@@ -44,13 +44,13 @@ def machine_of(processor: Processor, partition: int = 0, partitions: int = 1) ->
         partition,
         partitions,
         (Schemas(file, processor.checkpoints),) * 2,
-        checkpoint_of(processor, file),
+        load_checkpoint(processor, file),
         starts,
     )
 
 
 def work(machine: Machine, wall_ms: int = 10**12) -> None:
-    machine.work(wall_ms, rows.NEVER, lambda: False)
+    machine.process_records_and_timers(wall_ms, rows.NEVER, lambda: False)
 
 
 # Tables
@@ -187,7 +187,7 @@ def test_rows_are_due_in_order_whatever_is_saved_and_paged(steps: list[tuple[str
             model[key] = due
             if commits:
                 file.write({"t": kept.changed}, {})
-                kept.saved()
+                kept.on_committed()
             due_rows = [(due, key) for key, due in model.items() if due is not None]
             assert kept.next_due() == min(due_rows, default=(rows.NEVER, b""))
         file.close()
@@ -202,7 +202,7 @@ def test_a_task_takes_the_oldest_record_and_waits_for_an_input_that_lags() -> No
 
     def arrive(topic: str, *times: int, lag: int = 0) -> None:
         records = [RawRecord(at, at, b"k", b"%d" % at) for at in times]
-        machine.arrived(topic, Fetched(records, times[-1] + 1, lag, True))
+        machine.on_fetched(topic, Fetched(records, times[-1] + 1, lag, True))
         work(machine)
 
     arrive("in", 1, 4, 6)
@@ -378,9 +378,9 @@ def test_time_stands_while_no_broker_confirms_the_end() -> None:
     processor = Processor("p", idle=1)
     processor.window("w", IN, Tumbling(10), start=0, to=OUT)(max)
     machine = machine_of(processor)
-    machine.arrived("in", Fetched([RawRecord(0, 0, b"a", b"1")], 1, 0, True))
+    machine.on_fetched("in", Fetched([RawRecord(0, 0, b"a", b"1")], 1, 0, True))
     for wall_ms, fresh in ((0, True), (5000, False), (9000, True), (10_009, True)):
-        machine.arrived("in", Fetched([], 1, 0, fresh))
+        machine.on_fetched("in", Fetched([], 1, 0, fresh))
         work(machine, wall_ms)
     assert machine.outputs == []
     work(machine, 10_010)
@@ -414,7 +414,7 @@ def test_a_record_from_a_fast_clock_does_not_let_another_input_overtake_the_back
         processor.on(topic)(lambda record, task: seen.append(record.timestamp_ms))
     machine = machine_of(processor)
     for topic, times in (("in", [streams.DAY, streams.DAY, 20]), ("out", [10, 30])):
-        machine.arrived(topic, Fetched([RawRecord(0, at, b"a", b"1") for at in times], 3, 0, True))
+        machine.on_fetched(topic, Fetched([RawRecord(0, at, b"a", b"1") for at in times], 3, 0, True))
     work(machine, 1000)
     assert seen == [10, streams.DAY, streams.DAY, 20, 30]
 
@@ -422,7 +422,7 @@ def test_a_record_from_a_fast_clock_does_not_let_another_input_overtake_the_back
 def test_time_follows_the_clock_when_all_records_have_been_ahead_for_a_minute() -> None:
     time, reached = StreamTime(Times(), None, []), []
     for wall_ms in (0, MINUTE - 1, MINUTE, MINUTE + 1):
-        time.saw(wall_ms + 10 * SECOND, wall_ms)
+        time.observe_event_time(wall_ms + 10 * SECOND, wall_ms)
         reached.append(time.now_ms)
     assert reached == [-1, -1, MINUTE, MINUTE + 1]
 
@@ -446,14 +446,14 @@ def test_records_with_a_new_key_wait_for_the_slowest_upstream_task(feeds: bool, 
     reader, counts = machine_of(downstream), streams.Counts()
 
     def pass_on(machine: Machine, times: range, wall_ms: int) -> None:
-        machine.arrived("in", Fetched([RawRecord(at, at, None, b"1") for at in times], len(times), 0, True))
+        machine.on_fetched("in", Fetched([RawRecord(at, at, None, b"1") for at in times], len(times), 0, True))
         work(machine, wall_ms)
         records = [
             RawRecord(0, record.timestamp_ms, record.key, record.value, list(record.headers))
             for record in machine.outputs
         ]
-        machine.saved(streams.Counts())
-        reader.arrived("out", Fetched(records, 0, 0, True))
+        machine.on_committed(streams.Counts())
+        reader.on_fetched("out", Fetched(records, 0, 0, True))
         work(reader)
 
     pass_on(fast, range(35), 1000)
@@ -462,7 +462,7 @@ def test_records_with_a_new_key_wait_for_the_slowest_upstream_task(feeds: bool, 
     assert not (feeds and reader.outputs)
     pass_on(silent, range(0), 2001)
     assert [record.value for record in reader.outputs] == [b"20" if feeds else b"10"] * 3
-    reader.saved(counts)
+    reader.on_committed(counts)
     assert counts.late == late
 
 
@@ -476,11 +476,11 @@ def test_a_mark_does_not_overtake_the_older_records_of_another_input(marks: list
     processor.on(OUT)(lambda record, task: None)
     processor.window("w", IN, Tumbling(10), start=0, to=OUT)(max)
     machine = machine_of(processor)
-    machine.arrived("out", Fetched(marks, 2, 0, True))
-    machine.arrived("in", Fetched([RawRecord(0, 5, b"a", b"1")], 1, 0, True))
+    machine.on_fetched("out", Fetched(marks, 2, 0, True))
+    machine.on_fetched("in", Fetched([RawRecord(0, 5, b"a", b"1")], 1, 0, True))
     work(machine)
     assert len(machine.outputs) == 1
-    machine.saved(counts)
+    machine.on_committed(counts)
     assert counts.late == 0
 
 
@@ -490,8 +490,8 @@ def test_the_mark_of_a_fast_task_does_not_pull_a_table_ahead_of_the_records(mark
     table = processor.table_of(OUT)
     processor.on(IN)(lambda record, task: seen.append(table[record.key]))
     machine = machine_of(processor)
-    machine.arrived("out", Fetched([RawRecord(0, at, b"a", b"%d" % at) for at in (5, 500)], 2, 0, True))
-    machine.arrived("in", Fetched([*marks, RawRecord(2, 10, b"a", b"1")], 3, 0, True))
+    machine.on_fetched("out", Fetched([RawRecord(0, at, b"a", b"%d" % at) for at in (5, 500)], 2, 0, True))
+    machine.on_fetched("in", Fetched([*marks, RawRecord(2, 10, b"a", b"1")], 3, 0, True))
     work(machine)
     assert seen == [5]
 
@@ -501,11 +501,11 @@ def test_a_task_that_waits_for_its_upstream_names_it_and_does_not_say_that_it_is
     processor.on(IN)(lambda record, task: None)
     processor.feeds(OUT)
     machine = machine_of(processor)
-    machine.arrived("in", Fetched([mark(streams.DAY, 0, 2), mark(5, 1, 2)], 2, 0, True))
+    machine.on_fetched("in", Fetched([mark(streams.DAY, 0, 2), mark(5, 1, 2)], 2, 0, True))
     for wall_ms in (streams.DAY, 2 * streams.DAY):
         work(machine, wall_ms)
     assert msgspec.json.decode(machine.outputs[-1].headers[0][1], type=Mark) == Mark("p", 0, 1, 5, idle=False)
-    assert machine.laggard == "task 1 of processor 'up', which feeds in"
+    assert machine.lagging_upstream_task == "task 1 of processor 'up', which feeds in"
 
 
 def test_a_new_row_of_a_table_makes_no_old_record_late() -> None:
@@ -525,5 +525,5 @@ def test_a_false_mark_is_a_bad_record() -> None:
 
 def test_an_older_version_keeps_the_upstream_times_of_an_input_that_it_does_not_know() -> None:
     time = StreamTime(Times(5, 5, {"new feeder": [5]}), None, ["old"])
-    time.saw(100, 1_000)
-    assert (time.now_ms, time.times.upstream) == (100, {"new feeder": [5]})
+    time.observe_event_time(100, 1_000)
+    assert (time.now_ms, time.checkpoint_times.upstream) == (100, {"new feeder": [5]})

@@ -18,7 +18,7 @@ from logeion.streams.cluster import repartitioning
 from logeion.streams.state.store import Store
 from logeion.streams.state.stored_schemas import Schemas
 from logeion.streams.task import exchange
-from logeion.streams.task.changelogs import checkpoint_of
+from logeion.streams.task.changelogs import load_checkpoint
 from logeion.streams.task.inputs import Fetched
 from logeion.testing.secured import secured_broker
 from logeion.wire.records import Record as RawRecord
@@ -79,7 +79,7 @@ class World:
         self.machines = [self.started(task) for task in range(TASKS)]
 
     def started(self, task: int) -> machine.Machine:
-        checkpoint = checkpoint_of(self.processor, self.stores[task])
+        checkpoint = load_checkpoint(self.processor, self.stores[task])
         starts = {name: (checkpoint.offsets.get(name, 0), it.topic.read) for name, it in self.processor.sources.items()}
         self.read |= {TopicPartition(name, task): offset for name, (offset, _) in starts.items()}
         return machine.Machine(
@@ -98,22 +98,22 @@ class World:
     def step(self, crashes: float = 0.05) -> None:
         dice, self.wall_ms = self.dice, self.wall_ms + 10
         (task,) = dice.choices(self.machines, self.speeds)
-        task.saw_ends({where: len(log) for where, log in self.logs.items()}, self.wall_ms)
-        hungry = task.hungry
+        task.on_end_offsets({where: len(log) for where, log in self.logs.items()}, self.wall_ms)
+        hungry = task.inputs_needing_records
         for where in (TopicPartition(name, task.partition) for name in self.processor.sources):
             records = self.logs[where][self.read[where] :][: dice.randrange(12) * (where in hungry)]
             self.read[where] += len(records)
-            task.arrived(
+            task.on_fetched(
                 where.topic, Fetched(records, self.read[where], len(self.logs[where]) - self.read[where], True)
             )
-        task.work(self.wall_ms, 10**9, lambda: dice.random() < 0.1)
+        task.process_records_and_timers(self.wall_ms, 10**9, lambda: dice.random() < 0.1)
         if dice.random() < crashes:
             self.machines[task.partition] = self.started(task.partition)
-        elif task.uncommitted and dice.random() < 0.7:
-            for output in (*task.outputs, *task.changes()):
+        elif task.has_uncommitted_work and dice.random() < 0.7:
+            for output in (*task.outputs, *task.build_changelog_records()):
                 self.append(output.topic, output.value, output.key, output.partition or 0, output.timestamp_ms)
             self.stores[task.partition].write(task.changed_rows, {})
-            task.saved(self.counts)
+            task.on_committed(self.counts)
 
     def results(self, topic: Topic[Any, Any]) -> list[Any]:
         return sorted(topic.decode_value(raw.value) for raw in self.logs[TopicPartition(topic.name, 0)])
@@ -121,7 +121,7 @@ class World:
     def settle(self) -> None:
         for step in range(5000):
             self.step(crashes=0.05 if step < 300 else 0.002)
-            if all(task.at_end and not task.uncommitted for task in self.machines):
+            if all(task.at_end and not task.has_uncommitted_work for task in self.machines):
                 return
         pytest.fail("the tasks wait for each other")
 

@@ -61,24 +61,27 @@ def test_only_a_gap_after_a_long_pause_may_hide_a_tombstone(
     policy: str | None, records: int, away_ms: int, warns: bool
 ) -> None:
     retention = parse_retention({"cleanup.policy": policy, "delete.retention.ms": str(2 * DAY)}) if policy else None
-    assert TombstoneWatch(5, 0).check_fetch(Fetched([RawRecord()] * records, 7, 0, True), retention, away_ms) == warns
+    assert (
+        TombstoneWatch(5, 0).detect_missed_tombstone(Fetched([RawRecord()] * records, 7, 0, True), retention, away_ms)
+        == warns
+    )
 
 
 @pytest.mark.parametrize("connected", [True, False])
 def test_a_quiet_table_is_complete_while_its_broker_answers(connected: bool) -> None:
     watch = TombstoneWatch(5, 0)
-    watch.check_fetch(Fetched([], 5, 0, connected), None, 9 * DAY)
-    watch.note_processed(5)
-    assert watch.check_fetch(Fetched([], 6, 0, True), None, 9 * DAY) != connected
+    watch.detect_missed_tombstone(Fetched([], 5, 0, connected), None, 9 * DAY)
+    watch.on_processed_up_to(5)
+    assert watch.detect_missed_tombstone(Fetched([], 6, 0, True), None, 9 * DAY) != connected
 
 
 @pytest.mark.parametrize(("awake_ms", "warns"), [(1000, True), (60_000, False)])
 def test_an_answer_from_before_a_host_was_suspended_makes_no_table_complete(awake_ms: int, warns: bool) -> None:
     watch = TombstoneWatch(5, 0)
     for at_ms in (0, 9 * DAY, 9 * DAY + awake_ms):
-        watch.check_fetch(Fetched([], 5, 0, True), None, at_ms)
-        watch.note_processed(5)
-    assert watch.check_fetch(Fetched([], 6, 0, True), None, 9 * DAY + awake_ms) == warns
+        watch.detect_missed_tombstone(Fetched([], 5, 0, True), None, at_ms)
+        watch.on_processed_up_to(5)
+    assert watch.detect_missed_tombstone(Fetched([], 6, 0, True), None, 9 * DAY + awake_ms) == warns
 
 
 @pytest.mark.second_tier

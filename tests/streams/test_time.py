@@ -80,8 +80,8 @@ def test_the_warning_names_idle_only_if_that_has_made_records_late(caplog: pytes
 def test_idle_is_also_the_cause_when_an_upstream_task_wakes_behind_the_others() -> None:
     time, causes = StreamTime(Times(), None, ["in"]), []
     for task, at_ms, idle in ((0, 5, True), (1, 90, False), (0, 5, False), (1, 99, False), (0, 99, False)):
-        time.marked("in", Mark("up", task, 2, at_ms, idle), DAY)
-        causes.append(time.has_run_on)
+        time.on_upstream_watermark("in", Mark("up", task, 2, at_ms, idle), DAY)
+        causes.append(time.is_advanced_by_idle)
     assert causes[1:] == [False, True, True, False]
 
 

@@ -101,17 +101,17 @@ def test_a_row_that_is_written_under_a_clock_behind_gets_its_whole_ttl() -> None
 @pytest.mark.parametrize(("lasts_s", "closed"), [(int(SETTLE_S) - 1, 0), (int(SETTLE_S) + 1, 1)])
 def test_idle_follows_a_step_of_the_clock_only_once_it_has_lasted(lasts_s: int, closed: int) -> None:
     machine, steps = machine_of(make_processor(Tumbling(DAY))), ClockSteps(0, 0)
-    machine.arrived("in", Fetched([RawRecord(0, 0, b"a", b"1")], 1, 0, True))
+    machine.on_fetched("in", Fetched([RawRecord(0, 0, b"a", b"1")], 1, 0, True))
     for second in range(100):
         wall_ms = second * SECOND + (YEAR if 0 <= second - 30 < lasts_s else 0)
-        machine.doubts_clock = steps.is_in_doubt(wall_ms, second)
+        machine.doubts_clock = steps.check_for_clock_jump(wall_ms, second)
         work(machine, wall_ms)
     assert len(machine.outputs) == closed
 
 
 def test_other_processors_are_not_told_a_time_that_is_ahead_of_the_clock() -> None:
     time = StreamTime(Times(YEAR, YEAR, record_ms=HOUR), None, [])
-    assert [time.time_to_tell(wall_ms) for wall_ms in (YEAR, DAY, 0)] == [YEAR, HOUR, -1]
+    assert [time.time_for_downstream(wall_ms) for wall_ms in (YEAR, DAY, 0)] == [YEAR, HOUR, -1]
 
 
 @pytest.mark.parametrize("idle", [False, True])
@@ -134,9 +134,9 @@ def test_a_mark_from_a_wrong_clock_lets_no_input_overtake_another(ahead_ms: int,
     headers = [(MARK_HEADER, msgspec.json.encode(Mark("feeder", 0, 1, DAY + ahead_ms, idle)))]
     for name, marks, minutes in (("in", [RawRecord(0, 0, None, None, headers)], (10, 30)), ("other", [], (20, 40))):
         backlog = [RawRecord(minute, minute * MINUTE, b"a", b"1") for minute in minutes]
-        machine.arrived(name, Fetched(marks + backlog, 50, 0, True))
+        machine.on_fetched(name, Fetched(marks + backlog, 50, 0, True))
     work(machine, DAY)
-    assert (seen, machine.late[0]) == ([10, 20, 30, 40], 0)
+    assert (seen, machine.late_record_stats[0]) == ([10, 20, 30, 40], 0)
 
 
 @pytest.mark.parametrize("fetches", [[[10, YEAR, YEAR, 30]], [[YEAR, 10, YEAR, 30]], [[10, YEAR], [30]]], ids=str)
@@ -148,7 +148,7 @@ def test_a_future_event_time_lets_no_input_overtake_another(fetches: list[list[i
     machine = machine_of(processor)
     for name, times in [("out", [20, 40]), *(("in", times) for times in fetches)]:
         records = [RawRecord(next(offsets), 0 if time else at, b"a", b"%d" % at) for at in times]
-        machine.arrived(name, Fetched(records, records[-1].offset + 1, int(times in fetches[:-1]), True))
+        machine.on_fetched(name, Fetched(records, records[-1].offset + 1, int(times in fetches[:-1]), True))
         work(machine, DAY)
     assert [at for at in seen if at != YEAR] == [10, 20, 30, 40]
     assert len(seen) == next(offsets)
@@ -160,8 +160,8 @@ def test_a_run_of_future_event_times_waits_for_a_table_and_is_decoded_at_most_tw
     on_record = processor.on(IN, time=lambda record: decoded.append(record.offset) or YEAR)
     on_record(lambda record, task: seen.append(table["a"]))
     machine = machine_of(processor)
-    machine.arrived("out", Fetched([RawRecord(0, HOUR, b"a", b"7")], 1, 0, True))
-    machine.arrived("in", Fetched([RawRecord(offset, 0, b"a", b"1") for offset in range(250)], 250, 1, True))
+    machine.on_fetched("out", Fetched([RawRecord(0, HOUR, b"a", b"7")], 1, 0, True))
+    machine.on_fetched("in", Fetched([RawRecord(offset, 0, b"a", b"1") for offset in range(250)], 250, 1, True))
     work(machine, DAY)
     assert seen == [7] * 250
     assert len(decoded) <= 500
@@ -170,7 +170,7 @@ def test_a_run_of_future_event_times_waits_for_a_table_and_is_decoded_at_most_tw
 def test_marks_count_once_they_have_been_a_little_ahead_for_a_minute() -> None:
     time, reached = StreamTime(Times(), None, ["in"]), []
     for wall_ms in (DAY, DAY + 59 * SECOND, DAY + MINUTE):
-        time.marked("in", Mark("feeder", 0, 1, wall_ms + 10 * MINUTE, False), wall_ms)
+        time.on_upstream_watermark("in", Mark("feeder", 0, 1, wall_ms + 10 * MINUTE, False), wall_ms)
         reached.append(time.now_ms)
     assert reached == [-1, -1, DAY + MINUTE]
 
@@ -178,12 +178,12 @@ def test_marks_count_once_they_have_been_a_little_ahead_for_a_minute() -> None:
 def test_all_windows_before_a_checkpoint_of_an_earlier_release_count_as_emitted() -> None:
     time = StreamTime(msgspec.convert({"stream_ms": YEAR, "highest_ms": YEAR}, Times), None, [])
     time.add_window("w")
-    time.saw(DAY, DAY)
-    assert [time.emitted["w"].is_sealed(at_ms) for at_ms in (DAY, YEAR, YEAR + 1)] == [True, True, False]
+    time.observe_event_time(DAY, DAY)
+    assert [time.emitted["w"].may_have_been_emitted(at_ms) for at_ms in (DAY, YEAR, YEAR + 1)] == [True, True, False]
 
 
 def test_the_emitted_windows_take_bounded_room() -> None:
     emitted = Emitted()
     for hour in range(1000):
-        emitted.add(hour * HOUR, hour * HOUR)
+        emitted.add_window(hour * HOUR, hour * HOUR)
     assert len(emitted.ranges) == RANGES_MAX

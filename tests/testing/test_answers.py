@@ -4,7 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.testing.answers import FETCH, METADATA, PRODUCE, refusal, refused_metadata, takes_no_answer
+from logeion.testing.answers import (
+    FETCH,
+    METADATA,
+    PRODUCE,
+    encode_error_response,
+    expects_no_response,
+    inject_metadata_error,
+)
 from logeion.wire import apis
 from logeion.wire.codec import decode_response, parse_header
 from logeion.wire.fields import Struct
@@ -32,7 +39,7 @@ def test_a_refusal_carries_the_error_in_every_version(key: int) -> None:
     api = apis.APIS[key]
     for version in range(api.min_version, api.max_version + 1):
         asked = frame((key, version, "request"), full_message(api.request, version), 77)
-        answer = refusal(parse_header(asked), asked, CODE)
+        answer = encode_error_response(parse_header(asked), asked, CODE)
         assert answer is not None, version
         assert int.from_bytes(answer[:4], "big") == len(answer) - 4
         correlation_id, decoded = decode_response(key, version, answer[4:])
@@ -49,7 +56,7 @@ def test_a_refused_fetch_names_the_partitions_that_were_asked_for() -> None:
     asked = fetch(
         apis.FetchTopic(topic="a", partitions=[apis.FetchPartition(partition=3), apis.FetchPartition(partition=5)])
     )
-    answer = refusal(parse_header(asked), asked, 6)
+    answer = encode_error_response(parse_header(asked), asked, 6)
     assert answer is not None
     _, decoded = decode_response(FETCH, 12, answer[4:])
     assert isinstance(decoded, apis.FetchResponse)
@@ -64,9 +71,9 @@ def test_a_refused_fetch_names_the_partitions_that_were_asked_for() -> None:
 
 def test_a_fetch_of_nothing_is_not_refused_but_an_error_of_its_session_is_said_of_the_whole() -> None:
     asked = fetch()
-    assert refusal(parse_header(asked), asked, 6) is None
+    assert encode_error_response(parse_header(asked), asked, 6) is None
     asked = fetch(apis.FetchTopic(topic="a", partitions=[apis.FetchPartition(partition=3)]))
-    answer = refusal(parse_header(asked), asked, 70)
+    answer = encode_error_response(parse_header(asked), asked, 70)
     assert answer is not None
     _, decoded = decode_response(FETCH, 12, answer[4:])
     assert isinstance(decoded, apis.FetchResponse)
@@ -80,7 +87,7 @@ def test_refused_metadata_keeps_the_brokers() -> None:
     )
     broker = apis.MetadataResponseBroker(node_id=1, host="127.0.0.1", port=9092)
     told = frame((METADATA, 9, "response"), apis.MetadataResponse(brokers=[broker], topics=[topic]))
-    _, decoded = decode_response(METADATA, 9, refused_metadata(parse_header(asked), told, 5)[4:])
+    _, decoded = decode_response(METADATA, 9, inject_metadata_error(parse_header(asked), told, 5)[4:])
     assert isinstance(decoded, apis.MetadataResponse)
     assert [broker.port for broker in decoded.brokers] == [9092]
     assert [(topic.name, topic.error_code, topic.partitions) for topic in decoded.topics] == [
@@ -91,4 +98,4 @@ def test_refused_metadata_keeps_the_brokers() -> None:
 @pytest.mark.parametrize(("acks", "silent"), [(0, True), (1, False), (-1, False)])
 def test_only_a_produce_with_acks_0_waits_for_no_answer(acks: int, silent: bool) -> None:
     asked = frame((PRODUCE, 9, "request"), apis.ProduceRequest(acks=acks))
-    assert takes_no_answer(parse_header(asked), asked) is silent
+    assert expects_no_response(parse_header(asked), asked) is silent

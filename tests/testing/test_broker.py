@@ -13,7 +13,7 @@ import pytest
 from kafka import KafkaConsumer
 
 import logeion.testing
-from logeion.host import is_stopped, living
+from logeion.host import is_stopped, running_pids
 from logeion.log.formats.names import CLEAN_SHUTDOWN
 from logeion.testing import Broker, Cluster, TopicFactory, running
 from tests.harness.command import run_logeion
@@ -146,7 +146,7 @@ def test_a_stop_that_has_to_kill_returns_when_the_children_have_ended_too(
     with subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE) as broker._launcher.process:
         child = int(broker._launcher.process.stdout.readline())
         broker.stop()
-    for pid in (alive := living({child})):
+    for pid in (alive := running_pids({child})):
         os.kill(pid, signal.SIGKILL)
     assert not alive
 

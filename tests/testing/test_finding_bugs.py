@@ -11,7 +11,7 @@ import pytest
 import logeion
 from logeion import streams
 from logeion.testing import kafka
-from logeion.testing.processors import delete_state, processors
+from logeion.testing.processors import delete_state, list_processor_names
 
 pytestmark = pytest.mark.second_tier
 
@@ -37,7 +37,7 @@ def test_only_committed_records_count(logeion_broker, logeion_topic, logeion_cli
     with logeion_client.producer(transactional_id=topic) as producer:
         with contextlib.suppress(ZeroDivisionError), producer.transaction():
             producer.send(topic, b"invoice").result(30)
-            assert logeion_broker._call(lambda cluster: kafka._has_open_transaction(cluster, topic))
+            assert logeion_broker._run_with_cluster(lambda cluster: kafka._has_open_transaction(cluster, topic))
             check(topic, 0, timeout_s=0)
             raise ZeroDivisionError
         with pytest.raises(AssertionError, match=r"Aborted.*: 1\n.*invoice"):
@@ -100,4 +100,4 @@ def test_a_processor_begins_anew_in_each_test(logeion_broker, logeion_topic, sta
     streams.run(processor, logeion_broker.bootstrap, until="end", state_dir=state_dir)
     logeion_broker.assert_produced(totals, value=1, timeout_s=60)
     delete_state(logeion_broker, "twice", [totals.name])
-    assert "twice" in processors(logeion_broker), "only the deletion of an input takes the state along"
+    assert "twice" in list_processor_names(logeion_broker), "only the deletion of an input takes the state along"

@@ -9,9 +9,9 @@ import pytest
 
 import logeion
 import logeion.testing
-from logeion.actors.settings.kafka_names import equivalent
+from logeion.actors.settings.kafka_names import find_equivalent
 from logeion.actors.settings.loading import load
-from logeion.actors.settings.translation import translated
+from logeion.actors.settings.translation import translate_settings
 
 pytest_plugins = ["pytester"]
 
@@ -35,9 +35,9 @@ def test_values_need_not_be_texts():
         "listeners.more": ([{"port": 0}], '[{"port": 0}]'),
     }
     for name, (value, text) in given.items():
-        assert translated({name: value}) == ({name.lower().replace("__", "."): text}, [])
+        assert translate_settings({name: value}) == ({name.lower().replace("__", "."): text}, [])
     with pytest.raises(logeion.errors.ConfigError, match=r"node\.rack is None"):
-        translated({"node.rack": None})
+        translate_settings({"node.rack": None})
 
 
 def test_milliseconds_win_over_hours_and_each_ignored_setting_is_named():
@@ -48,7 +48,7 @@ def test_milliseconds_win_over_hours_and_each_ignored_setting_is_named():
         "listeners": "SSL://:1",
         "colour": 1,
     }
-    settings, warnings = translated(
+    settings, warnings = translate_settings(
         ignored | {"log.retention.ms": -1, "topics.partitions": 3, "topics.configs": "segment.ms=5"}
     )
     assert (settings["topics.configs"], settings["topics.partitions"]) == ("segment.ms=5,retention.ms=-1", "3")
@@ -57,7 +57,7 @@ def test_milliseconds_win_over_hours_and_each_ignored_setting_is_named():
 
 def test_a_node_accepts_the_ids_of_a_compose_file(tmp_path):
     broker = logeion.testing.Broker(tmp_path, {"CLUSTER_ID": "abc", "KAFKA_BROKER_ID": -1})
-    config = load(environment=broker._options()["env"]).config
+    config = load(environment=broker._popen_options()["env"]).config
     assert (config.cluster.id, config.node.id) == ("abc", 1)
     assert [warning.split()[0] for warning in broker.warnings] == ["KAFKA_BROKER_ID=-1"]
 
@@ -65,20 +65,20 @@ def test_a_node_accepts_the_ids_of_a_compose_file(tmp_path):
 def test_of_two_brokers_that_start_together_one_gets_the_port(tmp_path, reserved):
     port = str(reserved.getsockname()[1])
     first, second = (logeion.testing.Broker(tmp_path, {"http.port": port}) for _ in range(2))
-    assert (first._port("http.port"), second._port("http.port")) == (port, "0")
+    assert (first._choose_port("http.port"), second._choose_port("http.port")) == (port, "0")
     first.stop()
-    assert second._port("http.port") == port
+    assert second._choose_port("http.port") == port
     second.stop()
 
 
 @pytest.mark.second_tier
 def test_a_broker_describes_the_settings_that_it_got_by_kafkas_names(logeion_client, reserved, monkeypatch, caplog):
     usual = {row.name: row.value for row in logeion_client.admin.broker_configs(1) if "logeion." not in row.name}
-    assert [name for name in usual if not equivalent(name)] == []
+    assert [name for name in usual if not find_equivalent(name)] == []
     given = {
         name: int(value) + 1
         for name, value in usual.items()
-        if equivalent(name).ours and (value or "").isdigit() and int(value) < 2**31 - 1
+        if find_equivalent(name).ours and (value or "").isdigit() and int(value) < 2**31 - 1
     }
     assert len(given) > 40
     port = reserved.getsockname()[1]

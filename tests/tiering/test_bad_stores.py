@@ -34,7 +34,7 @@ def test_no_replica_deletes_a_segment_before_its_node_has_seen_a_condition_hold(
     follower.wanted_end = 8
     rig.run(60)
     assert (second.free_disk(), follower.free_disk(), rig.bucket.objects[MANIFEST]) == (0, 0, stored)
-    assert "ignores If-Match" in second.status.error and "ignores If-Match" in follower.partitions.problems()[0]
+    assert "ignores If-Match" in second.status.error and "ignores If-Match" in follower.partitions.follower_errors()[0]
     rig.bucket.ignored = set()
     rig.run(20)
     assert (second.free_disk(), follower.free_disk(), second.status.error) == (8, 8, "")
@@ -46,10 +46,10 @@ def test_a_new_leader_reads_a_full_store_and_makes_room_in_it(rig: Rig, leader: 
     rig.bucket.fault = lambda kind, key: kind == "put" and "refuse"
     second = Host(rig).copy(leader.become(""), 24).become("leader")
     rig.run()
-    assert rig.records(second.partitions.claimed(TOPIC_ID, 0).manifest) == written
+    assert rig.records(second.partitions.find_leader_claim(TOPIC_ID, 0).manifest) == written
     rig.configure("retention.bytes", second.log.size // 2)
     rig.run(30)
-    assert min(names.parse(key.removeprefix(PREFIX)).start for key in rig.bucket.objects if "chunk" in key) == 12
+    assert min(names.parse_stem(key.removeprefix(PREFIX)).start for key in rig.bucket.objects if "chunk" in key) == 12
     rig.bucket.fault = lambda *_: None
     rig.run()
     assert (rig.records(), second.status.error) == (part(written, 12), "")
@@ -104,9 +104,9 @@ def test_a_large_producer_snapshot_reaches_a_new_follower_in_parts(
     rig.run()
     tiers, found = mock.Mock(_snapshot=bytearray()), []
     new.tell = lambda message: Tiers._on_message(tiers, None, 0, message, None)
-    new.partitions.follower(new).find_state(1, m.FindRemoteState(epoch=1, offset=5))
+    new.partitions.find_follower(new).on_find_remote_state(1, m.FindRemoteState(epoch=1, offset=5))
     rig.run()
-    Tiers._found(tiers, found.append, new.answer)
+    Tiers._on_remote_state_response(tiers, found.append, new.answer)
     assert len(new.answer.snapshot) <= 100 and len(ProducerStates.decode_snapshot(found[0].snapshot)) == 20
 
 

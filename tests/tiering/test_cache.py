@@ -59,7 +59,7 @@ class World:
 
     def _put(self, name: str, data: bytes) -> objects.Ref:
         self.objects[name] = data
-        return objects.Ref.to(name, data)
+        return objects.Ref.from_data(name, data)
 
     def _segment(self, chunks: list[Chunk]) -> Span:
         ref = self._put(f"{chunks[0].start}.index", objects.encode(Index(chunks, [], b"")))
@@ -95,11 +95,11 @@ async def opened(folder: Path, stamps: list[int] | None = None, cache_bytes: int
 def test_a_slice_has_whole_batches_within_its_limits_and_only_their_aborts(tmp_path: Path) -> None:
     size = len(batches(0, [0, 0]))
     long, short = Ended(1, 3, 99, 22), Ended(2, 12, 13, 3)
-    chunk, pieces = chunk_file.lay_out("c", batches(10, [0] * 4) + batches(20, [0] * 2), 11, 22, [long, short])
+    chunk, pieces = chunk_file.encode_chunk("c", batches(10, [0] * 4) + batches(20, [0] * 2), 11, 22, [long, short])
     (tmp_path / "c").write_bytes(b"".join(pieces))
 
     def taken(offset: int, end: int, max_bytes: int) -> Any:
-        found = chunk_file.take(Files(), str(tmp_path), chunk, offset, end, max_bytes, True)
+        found = chunk_file.read_slice(Files(), str(tmp_path), chunk, offset, end, max_bytes, True)
         if found is None:
             return None
         data = found.piece.read()
@@ -142,7 +142,7 @@ async def test_a_long_read_leaves_only_a_few_chunks(tmp_path: Path, monkeypatch:
     async with opened(tmp_path) as world:
         for number, chunk in enumerate(world.chunks):
             await world.chunk(number)
-            world.cache.passed(world.remote, chunk.start)
+            world.cache.on_reader_reached_offset(world.remote, chunk.start)
         assert len(world.sizes()) == 3
 
 
@@ -175,7 +175,7 @@ async def test_a_lost_file_comes_back_and_an_unused_one_goes(tmp_path: Path, mon
 async def test_a_full_disk_empties_the_cache_and_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with opened(tmp_path) as world:
         await world.chunk(0)
-        monkeypatch.setattr(world.system.files, "space", lambda path: (0, 2**40))
+        monkeypatch.setattr(world.system.files, "free_and_total_bytes", lambda path: (0, 2**40))
         with pytest.raises(StorageError, match="No space left"):
             await world.chunk(1)
         assert not world.sizes()

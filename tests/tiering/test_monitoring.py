@@ -12,7 +12,7 @@ import pytest
 import logeion
 from logeion.actors import messages as m
 from logeion.actors.metadata.features import OFFERED_WITH_STORE
-from logeion.actors.storage.tier_report import WAITING_MAX_MS, report
+from logeion.actors.storage.tier_report import WAITING_MAX_MS, build_tiers_response
 from logeion.cli.generate import prometheus
 from logeion.log.config import COPY_LAG, NO_COPIES, TIERED
 from tests.actors.controller.controller_world import World
@@ -27,16 +27,16 @@ def test_a_report_names_silence_the_largest_lags_and_a_long_wait_unless_uploads_
     world = World(0)
     world.register(1, features=OFFERED_WITH_STORE)
     world.beat(1)
-    assert not report(world.image, 1, None).problems
+    assert not build_tiers_response(world.image, 1, None).problems
     topic = world.topic("t", [1], **{TIERED: "true"})
     world.up(2)
-    assert "tiering/1 does not answer" in report(world.image, 1, None).problems[0]
-    assert "node 2 has no store" in report(world.image, 2, None).problems[0]
+    assert "tiering/1 does not answer" in build_tiers_response(world.image, 1, None).problems[0]
+    assert "node 2 has no store" in build_tiers_response(world.image, 2, None).problems[0]
 
     def problems(**fields: object) -> list[str]:
         fields |= {"topic_id": topic, "log_start": 0, "local_start": 0, "local_bytes": 9}
         statuses = [m.TierStatus(partition=at, lag_bytes=at, **fields) for at in range(9)]
-        return report(world.image, 1, m.TieringDescribed(partitions=statuses)).problems
+        return build_tiers_response(world.image, 1, m.TieringDescribed(partitions=statuses)).problems
 
     first, *_, last = problems(error="it is full")
     assert first == "t-8 on node 1 has 8 bytes to upload: it is full" and last.startswith("4 more partitions")
@@ -59,7 +59,7 @@ def test_the_alerts_fire_for_a_failing_store_and_a_stuck_upload_but_not_for_one_
     }
     given = [{"series": name, "values": values} for name, values in series.items()]
     test = {"interval": "1m", "input_series": given, "promql_expr_test": [check]}
-    (tmp_path / "rules.yml").write_text(prometheus.rules())
+    (tmp_path / "rules.yml").write_text(prometheus.render_alert_rules())
     (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [test]}))
     promtool = require_tool("promtool", "apt-get install prometheus")
     subprocess.run([promtool, "test", "rules", "test.yml"], cwd=tmp_path, check=True)

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 import logeion
 from logeion.cli.records import consume
 from logeion.log.formats import names, producer_snapshot
-from logeion.log.formats.producer import REMEMBERED, Producer, with_batch
+from logeion.log.formats.producer import REMEMBERED, Producer, append_recent_batch
 from logeion.tiering import objects
 from logeion.tiering.manifest import Manifest, SetAside
 from logeion.tiering.names import ASIDE, Stem
@@ -137,9 +137,9 @@ def test_health_and_the_console_warn_of_records_that_the_store_has_set_aside(nod
     [path] = store.rglob("manifest")
     whole = objects.decode(path.read_bytes(), Manifest, "")
     data = objects.encode(replace(whole, spans=whole.spans[-1:], log_start=1))
-    ref = objects.Ref.to(f"{Stem(1, 2, 0, 9, 1)}{ASIDE}", data)
+    ref = objects.Ref.from_data(f"{Stem(1, 2, 0, 9, 1)}{ASIDE}", data)
     path.with_name(ref.name).write_bytes(data)
-    aside = SetAside(1, 2, whole.spans[-1].size, whole.writer, ref)
+    aside = SetAside(1, 2, whole.spans[-1].size, whole.writer_rank, ref)
     path.write_bytes(objects.encode(replace(whole, set_aside=[aside])))
     node.start(1)
     warning = "records of t-0 are set aside in the store: see `logeion tiering list`"
@@ -150,7 +150,7 @@ def test_health_and_the_console_warn_of_records_that_the_store_has_set_aside(nod
 
 
 def test_a_replica_is_added_to_a_partition_with_75_000_producer_ids(tmp_path: Path, store: Path) -> None:
-    batches = b"".join(with_batch(b"", sequence, 0, 0) for sequence in range(REMEMBERED))
+    batches = b"".join(append_recent_batch(b"", sequence, 0, 0) for sequence in range(REMEMBERED))
     producers = dict.fromkeys(range(75_000), Producer(0, batches, int(time.time() * 1000)))
     snapshot = producer_snapshot.encode(producers)
     assert len(snapshot) > 2**24, "no message between actors may be as large"
@@ -202,7 +202,7 @@ def test_a_trim_gives_up_a_damaged_chunk_or_manifest(
 
     notes: list[str] = []
     monkeypatch.setattr(consume, "STALLED_S", 0.5)
-    monkeypatch.setattr(consume, "note", lambda text: (notes.append(text), give_up(".chunk is damaged", 1)))
+    monkeypatch.setattr(consume, "print_err", lambda text: (notes.append(text), give_up(".chunk is damaged", 1)))
     flip(min(store.rglob("*.chunk")))
     assert run("consume", "t", "-n", 1, "--format", "%o", "-b", node.bootstrap).split() == ["1"]
     assert "waiting for offset 0 of t-0" in notes[0]

@@ -210,7 +210,7 @@ def test_damage_stops_a_restore_unless_a_part_is_asked_for(
 def test_the_originals_retention_is_not_taken_for_damage(
     restoring: Callable[..., str], store: Path, target: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    [path], real = store.glob("*/plain=*/*/0/manifest"), restore.until_marked
+    [path], real = store.glob("*/plain=*/*/0/manifest"), restore.wait_for_mirror_mark
     whole = objects.decode(path.read_bytes(), Manifest, "")
 
     def expire(*arguments: Any) -> Any:
@@ -218,7 +218,7 @@ def test_the_originals_retention_is_not_taken_for_damage(
         path.with_name(whole.spans[1].ref.name).unlink(missing_ok=True)
         return real(*arguments)
 
-    monkeypatch.setattr(restore, "until_marked", expire)
+    monkeypatch.setattr(restore, "wait_for_mirror_mark", expire)
     assert "retention has gone on" in restoring("plain=overtaken", "--partial", code=1)
     restoring("plain=overtaken")
     assert records(target.bootstrap, "overtaken") == list(map(record, range(27, 36)))
@@ -230,9 +230,9 @@ def test_what_was_set_aside_is_listed_and_restored_by_its_id(
     [path] = store.glob("*/plain=*/*/0/manifest")
     whole = objects.decode(path.read_bytes(), Manifest, "")
     data = objects.encode(replace(whole, spans=whole.spans[-1:], log_start=30))
-    ref = objects.Ref.to(f"{names.Stem(30, 36, 0, 9, 1)}{names.ASIDE}", data)
+    ref = objects.Ref.from_data(f"{names.Stem(30, 36, 0, 9, 1)}{names.ASIDE}", data)
     path.with_name(ref.name).write_bytes(data)
-    aside = SetAside(30, 36, whole.spans[-1].size, whole.writer, ref)
+    aside = SetAside(30, 36, whole.spans[-1].size, whole.writer_rank, ref)
     path.write_bytes(objects.encode(replace(whole, spans=whole.spans[:-1], set_aside=[aside])))
     [chosen] = [row["id"] for row in listed(store) if row["state"] == "set aside"]
     restoring("plain=aside", "--id", chosen)
@@ -242,7 +242,7 @@ def test_what_was_set_aside_is_listed_and_restored_by_its_id(
 def test_other_objects_are_reported_and_hide_no_topic(store: Path) -> None:
     [orders], [plain] = store.glob("*/orders=*/*/0"), store.glob("*/plain=*/*/0")
     for attempt in range(1500):
-        (orders / names.Stem(6, 9, 0, 0, attempt).chunk(0)).touch()
+        (orders / names.Stem(6, 9, 0, 0, attempt).chunk_name(0)).touch()
     (store / "notes.txt").touch()
     (plain / "manifest").unlink()
     assert [(row["topic"], row["state"]) for row in listed(store)] == [
@@ -267,7 +267,7 @@ def test_mistakes_are_named_before_any_change(restoring: Callable[..., str], tmp
 
 def test_only_an_abort_without_its_marker_gets_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
     data = pair(0, 1) + pair(2, 2) + marker(5, 2, commit=False) + pair(6, 3)
-    chunk = Chunk(0, 8, 0, objects.Ref.to("chunk", data))
+    chunk = Chunk(0, 8, 0, objects.Ref.from_data("chunk", data))
     index = Index([chunk], [Ended(1, 0, 4, 2), Ended(2, 2, 5, 6), Ended(3, 6, 8, 9)], b"")
     restore.warn_of_lost_aborts(TopicPartition("orders", 0), index, chunk, data)
     (warning,) = capsys.readouterr().err.splitlines()

@@ -27,11 +27,11 @@ from logeion.actors.settings.loading import load
 from logeion.actors.settings.tiering import TieringSection
 from logeion.actors.tree import command
 from logeion.certificates import LOOPBACK, Authority
-from logeion.cli.node.doctor import findings
+from logeion.cli.node.doctor import run_checks
 from logeion.errors import ConfigError
 from logeion.tiering.directory import PARTIAL, DirectoryStore
 from logeion.tiering.probe import PROBES, probe
-from logeion.tiering.stores import ConflictError, MissingObjectError, ObjectStore, StoreError, walk
+from logeion.tiering.stores import ConflictError, MissingObjectError, ObjectStore, StoreError, iter_objects
 from logeion.tiering.threaded import THREADS
 from tests.harness.broker import running_broker
 from tests.harness.in_process import run
@@ -105,7 +105,12 @@ def keys(tmp_path: Path) -> str:
 
 
 def requests(store: ObjectStore) -> list[Any]:
-    writes = [store.put("a", b"x"), store.put_if("a", b"x", None), store.put_if("a", b"x", '"1"'), store.delete(["a"])]
+    writes = [
+        store.put("a", b"x"),
+        store.put_if_version("a", b"x", None),
+        store.put_if_version("a", b"x", '"1"'),
+        store.delete(["a"]),
+    ]
     return [store.get("a"), store.list(""), *writes]
 
 
@@ -134,7 +139,7 @@ async def test_objects_are_written_read_and_deleted(store: ObjectStore) -> None:
 async def test_one_of_many_conditional_writes_wins(store: ObjectStore) -> None:
     version = None
     for turn in range(10):
-        writes = (store.put_if("p/manifest", bytes([turn, writer]), version) for writer in range(8))
+        writes = (store.put_if_version("p/manifest", bytes([turn, writer]), version) for writer in range(8))
         results = await asyncio.gather(*writes, return_exceptions=True)
         [version, *others] = [result for result in results if not isinstance(result, ConflictError)]
         assert not others, results
@@ -143,10 +148,10 @@ async def test_one_of_many_conditional_writes_wins(store: ObjectStore) -> None:
 
 @pytest.mark.asyncio
 async def test_a_conditional_write_does_not_bring_a_deleted_object_back(store: ObjectStore) -> None:
-    version = await store.put_if("manifest", b"first", None)
+    version = await store.put_if_version("manifest", b"first", None)
     await store.delete(["manifest"])
     with pytest.raises(ConflictError):
-        await store.put_if("manifest", b"late", version)
+        await store.put_if_version("manifest", b"late", version)
 
 
 @pytest.mark.asyncio
@@ -154,7 +159,7 @@ async def test_pages_come_in_the_order_of_keys(store: ObjectStore) -> None:
     names = sorted(["t/1/a", "t/1/b", "t/10/a", "t/1-x", "t/1.y/a", "t/2/a", "t=2/a", "u"])
     for name in names:
         await store.put(name, name.encode())
-    assert [(found.key, found.size) async for found in walk(store, "")] == [(name, len(name)) for name in names]
+    assert [(found.key, found.size) async for found in iter_objects(store, "")] == [(name, len(name)) for name in names]
     for prefix in ("", "t/", "t/1/", "absent/"):
         for after in ("", "t/1/aa", *names):
             expected = [name for name in names if name.startswith(prefix) and name > after][:2]
@@ -166,7 +171,7 @@ async def test_a_walk_goes_through_all_pages(tmp_path: Path) -> None:
     names = [f"{number:04}" for number in range(2000)]
     for name in names:
         (tmp_path / name).touch()
-    assert [found.key async for found in walk(DirectoryStore(tmp_path), "")] == names
+    assert [found.key async for found in iter_objects(DirectoryStore(tmp_path), "")] == names
 
 
 @pytest.mark.asyncio
@@ -206,11 +211,11 @@ async def test_more_requests_than_threads_are_served_and_no_file_is_open_to_othe
 
 @pytest.mark.asyncio
 async def test_a_locked_file_is_neither_replaced_nor_deleted(tmp_path: Path) -> None:
-    version = await DirectoryStore(tmp_path).put_if("a", b"first", None)
+    version = await DirectoryStore(tmp_path).put_if_version("a", b"first", None)
     store = DirectoryStore(tmp_path, timeout_s=0.1)
     with (tmp_path / "a").open() as file:
         fcntl.flock(file, fcntl.LOCK_EX)
-        for request in (store.put_if("a", b"second", version), store.delete(["a"])):
+        for request in (store.put_if_version("a", b"second", version), store.delete(["a"])):
             with pytest.raises(StoreError, match=r"no answer within|holds the file's lock"):
                 await request
         assert (tmp_path / "a").read_bytes() == b"first"
@@ -269,7 +274,7 @@ async def test_a_conditional_write_does_not_meet_the_closing_connection_of_a_ref
     store = mock.store(keys_file=keys)
     for _ in range(5):
         with pytest.raises(ConflictError):
-            await store.put_if("a", b"x", None)
+            await store.put_if_version("a", b"x", None)
 
 
 @pytest.mark.asyncio
@@ -286,7 +291,7 @@ async def test_the_stores_certificate_is_checked(
 ) -> None:
     monkeypatch.setenv("AWS_ALLOW_INVALID_CERTIFICATES", "true")
     mock.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    mock.tls.load_cert_chain(*Authority(tmp_path).issue("store", hosts=LOOPBACK))
+    mock.tls.load_cert_chain(*Authority(tmp_path).issue_certificate("store", hosts=LOOPBACK))
     mock.endpoint = mock.endpoint.replace("http", "https")
     await all_fail(mock.store(keys_file=keys), "certificate is not accepted")
     await mock.store(keys_file=keys, ca_file=str(tmp_path / "ca.pem")).put("a", b"x")
@@ -324,7 +329,7 @@ async def test_a_file_of_keys_is_read_as_people_save_it(mock: Mock, keys: str) -
     ):
         Path(keys).write_text(f"{good}export AWS_SESSION_TOKEN={written}\n", encoding, newline=newline)
         await store.put("a", b"x")
-        await store.put_if("a", b"x", None)
+        await store.put_if_version("a", b"x", None)
         assert [request.headers["x-amz-security-token"] for request in mock.requests[-2:]] == [token, token]
 
 
@@ -362,7 +367,7 @@ def test_a_bad_address_is_refused_but_not_quoted(setting: str) -> None:
 @pytest.mark.second_tier
 def test_the_checks_name_what_is_wrong(minio: Minio, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # The real function would freeze the objects of the test's own process.
-    monkeypatch.setattr(command, "preload", lambda config: None)
+    monkeypatch.setattr(command, "preload_actor_modules", lambda config: None)
 
     def check(code: int = 1, **changes: str) -> str:
         return run(
@@ -374,7 +379,7 @@ def test_the_checks_name_what_is_wrong(minio: Minio, tmp_path: Path, monkeypatch
     assert "there are no keys" in check(keys_file="")
     assert "leave the bucket's name out" in check(endpoint=f"{minio.endpoint}/tiers")
     assert "the bucket does not exist" in check(url="s3://absent")
-    [finding] = [finding for finding in findings(tmp_path / "node-1.toml", "", 1) if finding.check == "store"]
+    [finding] = [finding for finding in run_checks(tmp_path / "node-1.toml", "", 1) if finding.check == "store"]
     assert finding.verdict == "problem" and "the bucket does not exist" in finding.found
     monkeypatch.setitem(sys.modules, "obstore", None)
     assert "pip install 'logeion[s3]'" in check()
@@ -392,7 +397,7 @@ def test_a_node_names_a_refusal_but_shows_its_keys_nowhere(
     monkeypatch.setenv("LOGEION_TIERING__ENDPOINT", mock.endpoint)
     with running_broker(tmp_path) as broker:
         run("topic", "create", "orders", "-c", "remote.storage.enable=true", "-b", broker.bootstrap)
-        until(lambda: "ExpiredToken" in broker.tail(), 60, broker.tail)
+        until(lambda: "ExpiredToken" in broker.log_tail(), 60, broker.log_tail)
         run("debug", "bundle", tmp_path / "bundle.zip", "-b", broker.bootstrap)
     with zipfile.ZipFile(tmp_path / "bundle.zip") as bundle:
         assert b"s3://bucket" in bundle.read("node-1/settings.json") and b"ExpiredToken" in bundle.read("doctor.json")

@@ -16,7 +16,7 @@ from logeion.actors.metadata.features import OFFERED_WITH_STORE
 from logeion.actors.metadata.image import BrokerRegistered
 from logeion.actors.metadata.tiers import TierEnded
 from logeion.actors.tiering import machine
-from logeion.actors.tiering.removals import Removals, remove
+from logeion.actors.tiering.removals import Removals, delete_tier_objects
 from logeion.log.disk import gaps
 from logeion.log.formats import names as log_names
 from logeion.log.transactions.producers import ProducerStates
@@ -45,7 +45,7 @@ def leader(rig: Rig) -> Host:
 
 
 def flip(host: Host, base: int, position: int, kind: str = log_names.LOG) -> None:
-    fd = host.disk.open(f"{DIRECTORY}/{log_names.stem(base)}{kind}", os.O_RDWR)
+    fd = host.disk.open(f"{DIRECTORY}/{log_names.segment_stem(base)}{kind}", os.O_RDWR)
     host.disk.pwritev(fd, [bytes([host.disk.pread(fd, 1, position)[0] ^ 1])], position)
     host.disk.close(fd)
 
@@ -107,7 +107,12 @@ def test_each_segment_has_its_aborted_transactions_although_the_local_index_is_w
     flip(leader, 2, 12, log_names.SNAPSHOT)
     rig.run()
     assert aborts(rig) == [[(7, 0, 9)]] * 3 + [[(7, 0, 9), (8, 7, 8)]]
-    assert [ProducerStates.decode_snapshot(index.snapshot).first_open() for index in rig.indexes()] == [0, 0, 0, None]
+    assert [ProducerStates.decode_snapshot(index.snapshot).first_open_txn_offset() for index in rig.indexes()] == [
+        0,
+        0,
+        0,
+        None,
+    ]
 
 
 def test_a_log_that_was_compacted_is_uploaded_with_its_gaps(rig: Rig) -> None:
@@ -119,7 +124,7 @@ def test_a_log_that_was_compacted_is_uploaded_with_its_gaps(rig: Rig) -> None:
     settle(log)
     compact(log, NOW)
     log.configure(config)
-    log.set_tier("a")
+    log.set_tier_id("a")
     rig.run()
     assert (rig.records(), rig.manifest.remote_end) == (records_of(log), 9)
     assert list(rig.records()) == [0, 7, 8]
@@ -136,7 +141,7 @@ def test_a_lost_abort_marker_stops_the_upload_until_gaps_are_allowed(rig: Rig, l
     flip(leader, 1, position)
     rig.run()
     assert (rig.manifest.remote_end, leader.to_node[0].offset) == (0, 1)
-    gaps.allow(leader.log.store, 2, 2)
+    gaps.allow_below(leader.log.store, 2, 2)
     rig.run()
     assert aborts(rig) == [[(7, 0, 1)]]
 
@@ -216,7 +221,7 @@ def test_what_an_unclean_leader_lacks_is_set_aside_until_an_operator_deletes_it(
     second.log.delete_before(30)
     rig.run(300)
     (aside,) = rig.manifest.set_aside
-    assert rig.records(rig.loop.run_until_complete(rig.remote.set_aside(aside))) == part(old, 8)
+    assert rig.records(rig.loop.run_until_complete(rig.remote.read_set_aside_manifest(aside))) == part(old, 8)
     del rig.bucket.objects[second.status.set_aside[0]]
     rig.run(300)
     assert (rig.manifest.set_aside, rig.unnamed_chunks(), rig.records()) == ([], set(), part(new, 30))
@@ -255,15 +260,15 @@ def test_records_that_are_written_after_a_reset_of_all_disks_replace_those_with_
     follower.wanted_end = 6
     rig.run()
     assert follower.free_disk() == 0
-    reset.log.tier.permit(freed)
+    reset.log.tier.allow_local_delete_below(freed)
     assert reset.free_disk() == freed
     reset.become("leader")
     rig.run(300)
     assert rig.records() == part(old, 0, 3) | new
     assert {chunk.max_timestamp for index in rig.indexes()[1:] for chunk in index.chunks} == {NOW + 1}
     (aside,) = rig.manifest.set_aside
-    assert rig.records(rig.loop.run_until_complete(rig.remote.set_aside(aside))) == part(old, trimmed)
-    assert (follower.free_disk(), follower.partitions.problems()) == (6, [])
+    assert rig.records(rig.loop.run_until_complete(rig.remote.read_set_aside_manifest(aside))) == part(old, trimmed)
+    assert (follower.free_disk(), follower.partitions.follower_errors()) == (6, [])
 
 
 @pytest.mark.parametrize("offset", [6, 7])
@@ -306,7 +311,7 @@ def test_after_unclean_elections_and_failed_requests_the_bucket_has_the_leaders_
         rig.run()
         assert (rig.records(), host.status.error) == (part(written[host], host.log.start_offset), "")
         assert host.log.start_offset <= deleted
-        host.log.tier.permit(chance.randint(0, host.told.remote_end))
+        host.log.tier.allow_local_delete_below(chance.randint(0, host.told.remote_end))
         host.free_disk()
         host.become("")
         host = chance.choice(rig.hosts).become("leader")
@@ -382,7 +387,7 @@ def test_the_log_start_moves_without_the_store_and_the_objects_follow_later(rig:
 def test_a_sweep_deletes_only_old_orphans_of_its_own_generation(rig: Rig) -> None:
     leader = Host(rig, generation=1).become("leader")
     leader.write(5)
-    orphan, *others = (names.Stem(4, 8, *writer, 1).chunk(0) for writer in [(1, 1), (0, 1), (1, 2), (2, 0)])
+    orphan, *others = (names.Stem(4, 8, *writer, 1).chunk_name(0) for writer in [(1, 1), (0, 1), (1, 2), (2, 0)])
     for name in (orphan, *others, "notes.txt", f"copy/{orphan}"):
         rig.loop.run_until_complete(rig.bucket.put(PREFIX + name, b"x"))
     rig.run(99)
@@ -401,10 +406,10 @@ def test_a_follower_may_delete_only_what_the_store_has_of_its_own_history(rig: R
     follower.wanted_end, follower.context.store = 12, type(rig.bucket)(rig.now_ms)
     rig.run()
     assert follower.free_disk() == 0
-    assert "cannot read the manifest of t-0" in follower.partitions.problems()[0]
+    assert "cannot read the manifest of t-0" in follower.partitions.follower_errors()[0]
     follower.context.store = rig.bucket
     rig.run()
-    assert (follower.told.remote_end, follower.free_disk(), follower.partitions.problems()) == (5, 3, [])
+    assert (follower.told.remote_end, follower.free_disk(), follower.partitions.follower_errors()) == (5, 3, [])
 
 
 def test_a_new_follower_gets_the_state_only_from_its_own_leaders_manifest(rig: Rig, leader: Host) -> None:
@@ -414,7 +419,9 @@ def test_a_new_follower_gets_the_state_only_from_its_own_leaders_manifest(rig: R
     rig.run()
 
     def ask(epoch: int, offset: int) -> m.Message:
-        follower.partitions.follower(follower).find_state(1, m.FindRemoteState(epoch=epoch, offset=offset))
+        follower.partitions.find_follower(follower).on_find_remote_state(
+            1, m.FindRemoteState(epoch=epoch, offset=offset)
+        )
         rig.run()
         return follower.answer
 
@@ -432,7 +439,7 @@ def test_a_follower_of_an_older_generation_deletes_nothing(rig: Rig) -> None:
     follower.wanted_end = 4
     rig.run()
     assert follower.free_disk() == 0
-    assert "generation 1" in follower.partitions.problems()[0]
+    assert "generation 1" in follower.partitions.follower_errors()[0]
 
 
 def test_the_cache_of_indexes_is_bounded(rig: Rig, leader: Host, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -441,22 +448,22 @@ def test_the_cache_of_indexes_is_bounded(rig: Rig, leader: Host, monkeypatch: py
     rig.run()
     (first, second), before = rig.manifest.spans, rig.bucket.requests
     for span in (first, first, second, first):
-        rig.loop.run_until_complete(rig.remote.index(span))
+        rig.loop.run_until_complete(rig.remote.read_index(span))
     assert rig.bucket.requests == before + 3
 
 
 def remover(rig: Rig) -> tuple[Removals, mock.AsyncMock]:
     """End the tier id. Returns the removals of the only registered node, and its requests to the Controller."""
     host = Host(rig)
-    host.cluster.ask_controller = mock.AsyncMock()
+    host.cluster.call_controller = mock.AsyncMock()
     rig.image.brokers[host.cluster.node] = BrokerRegistered(
         node=host.cluster.node, incarnation="", directory_id="", host="", port=0, broker_epoch=0,
         features=OFFERED_WITH_STORE,
     )  # fmt: skip
     rig.image.apply(TierEnded(topic_id=TOPIC_ID, tier_id="a", name="t"))
     removals = Removals(host.context)
-    removals.follow()
-    return removals, host.cluster.ask_controller
+    removals.on_metadata_changed()
+    return removals, host.cluster.call_controller
 
 
 def test_a_removal_stays_pending_until_all_own_objects_are_gone(rig: Rig, leader: Host) -> None:
@@ -468,7 +475,7 @@ def test_a_removal_stays_pending_until_all_own_objects_are_gone(rig: Rig, leader
     removals, asked = remover(rig)
     rig.run(30)
     assert (rig.manifest.removed, rig.records(), asked.called) == (True, {}, False)
-    assert removals.problems() == ["cannot remove the objects of t: the store is down"]
+    assert removals.current_errors() == ["cannot remove the objects of t: the store is down"]
     rig.bucket.fault = lambda *_: None
     rig.run()
     assert (rig.bucket.objects, asked.call_args.args[0]) == (others, m.FinishRemoval(tier_id="a"))
@@ -480,7 +487,7 @@ def test_a_removal_waits_until_a_damaged_manifest_is_deleted(rig: Rig, leader: H
     rig.bucket.objects[MANIFEST] = b""
     removals, asked = remover(rig)
     rig.run()
-    assert removals.problems()[0].endswith("or delete it")
+    assert removals.current_errors()[0].endswith("or delete it")
     del rig.bucket.objects[MANIFEST]
     rig.run()
     assert (rig.bucket.objects, asked.called) == ({}, True)
@@ -494,14 +501,14 @@ def test_an_older_generation_removes_nothing(rig: Rig, leader: Host) -> None:
     removals, asked = remover(rig)
     rig.run(30)
     assert (rig.records(), asked.called) == (written, False)
-    assert "generation 1" in removals.problems()[0]
+    assert "generation 1" in removals.current_errors()[0]
 
 
 def test_a_leader_that_has_missed_a_removal_uploads_nothing_more(rig: Rig, leader: Host) -> None:
     leader.write(1)
     rig.run()
     leader.cluster.confirmation.catch_up.return_value = False
-    rig.loop.run_until_complete(remove(Host(rig).context, PREFIX.removesuffix("0/")))
+    rig.loop.run_until_complete(delete_tier_objects(Host(rig).context, PREFIX.removesuffix("0/")))
     leader.write(1)
     rig.run(300)
     assert list(rig.bucket.objects) == []
@@ -516,7 +523,7 @@ def test_local_retention_goes_on_in_an_outage_but_not_after_the_loss_of_the_mani
     rig.run()
     follower.wanted_end = 4
     rig.run()
-    leader.log.tier.raise_floor(4, NOW)
+    leader.log.tier.advance_local_floor(4, NOW)
     if fate == "down":
         rig.bucket.fault = lambda *_: "refuse"
     else:

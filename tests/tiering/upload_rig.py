@@ -29,7 +29,7 @@ from logeion.tiering.manifest import Manifest
 from logeion.tiering.remote_log import RemoteLog
 from logeion.tiering.stores import ConflictError, Listed, MissingObjectError, Stored, StoreError, check_key
 from logeion.wire.batch import iter_headers
-from logeion.wire.records import batch_records
+from logeion.wire.records import decode_batch_records
 from tests.log.disk import MemoryDisk
 from tests.log.world import DIRECTORY, NOW, TOPIC_ID, append, batches_of, settle
 
@@ -91,7 +91,7 @@ class Bucket:
         if fault == "lose":
             raise StoreError("no answer")
 
-    async def put_if(self, key: str, data: bytes, version: str | None) -> str:
+    async def put_if_version(self, key: str, data: bytes, version: str | None) -> str:
         if version != self._version(key) and ("If-Match" if version else "If-None-Match") not in self.ignored:
             raise ConflictError("the object has changed")
         self.replaced += version is not None
@@ -153,9 +153,9 @@ class Rig:
     def indexes(self, manifest: Manifest | None = None) -> list[Index]:
         manifest, remote, wait = manifest or self.manifest, RemoteLog(self.bucket, PREFIX), self.loop.run_until_complete
         offset, found = manifest.log_start, []
-        while segment := wait(remote.find(manifest.spans, offset)):
+        while segment := wait(remote.find_segment(manifest.spans, offset)):
             assert segment.start == offset or (not found and segment.start < offset)
-            found.append(wait(remote.index(segment)))
+            found.append(wait(remote.read_index(segment)))
             offset = segment.end
         return found
 
@@ -165,7 +165,7 @@ class Rig:
         for chunk in (chunk for index in self.indexes(manifest) for chunk in index.chunks):
             data = memoryview(self.loop.run_until_complete(self.remote.read(chunk.ref)))
             for at, header in iter_headers(data):
-                for record in batch_records(data[at : at + header.size], header, max_bytes=1 << 20):
+                for record in decode_batch_records(data[at : at + header.size], header, max_bytes=1 << 20):
                     assert record.offset not in found
                     found[record.offset] = record.value
             assert header.next_offset == chunk.end
@@ -184,7 +184,10 @@ class Host:
         settings = LogConfig(retention_ms=-1, local_retention_bytes=0, file_delete_delay_ms=0)
         self.log = Log.open(DIRECTORY, settings, files=self.disk, now_ms=NOW, topic_id=TOPIC_ID, tier_id=tier_id)
         system = SimpleNamespace(
-            files=self.disk, chance=random.Random(len(rig.hosts)), true_ms=rig.now_ms, threads=lambda *_: _Inline()
+            files=self.disk,
+            chance=random.Random(len(rig.hosts)),
+            unskewed_now_ms=rig.now_ms,
+            create_executor=lambda *_: _Inline(),
         )
         config = replace(Config(), cluster=replace(Config().cluster, generation=generation))
         self.cluster = ClusterView(len(rig.hosts), config, DIRECTORY, rig.loop, system)
@@ -200,8 +203,8 @@ class Host:
 
     def become(self, role: str) -> Host:
         """``role`` is "leader", "follower", or empty for a host that is down."""
-        self.partitions.drop(self)
-        self.log.tier.permit(-1)
+        self.partitions.remove_replica(self)
+        self.log.tier.allow_local_delete_below(-1)
         if role == "leader":
             self.rig.epoch += 1
             self.log.become_leader(self.rig.epoch)
@@ -234,7 +237,7 @@ class Host:
 
     @property
     def status(self) -> m.TierStatus:
-        return self.partitions.statuses()[0]
+        return self.partitions.leader_statuses()[0]
 
     def report(self) -> None:
         log = self.log
@@ -256,17 +259,17 @@ class Host:
             size=log.size,
             segments=closed,
             pending_from=first,
-            pending_bytes=sum(segment.size for segment in closed) + log.active.size,
+            pending_bytes=sum(segment.size for segment in closed) + log.active_segment.size,
             lag_segments=len(closed),
             wanted_end=self.wanted_end,
             announced_end=self.announced_end,
         )
         if self.role:
-            self.partitions.report(self, local)
+            self.partitions.on_replica_report(self, local)
 
     def tell(self, message: m.RemoteTier) -> None:
         self.told = message
-        self.log.tier.permit(message.remote_end)
+        self.log.tier.allow_local_delete_below(message.remote_end)
         if self.role == "leader":
             self.log.delete_before(message.log_start)
         self.rig.loop.call_later(0.1, self.report)

@@ -37,7 +37,7 @@ from logeion.wire.batch import (
     HEADER_SIZE,
     Bytes,
     check_produced,
-    claims_transaction,
+    looks_transactional,
     pack_batch,
     read_header,
     restamp_time,
@@ -53,7 +53,7 @@ from logeion.wire.codec import (
 from logeion.wire.compression import decompress
 from logeion.wire.errors import KafkaError, WireError
 from logeion.wire.records import Record, build_batch, read_records
-from logeion.wire.spans import pages
+from logeion.wire.spans import iter_record_pages
 
 from .samples import SLOTS, frame, full_message, message_class
 
@@ -182,7 +182,7 @@ def _batch(raw: bytes) -> Any:
     batches = [raw]
     with contextlib.suppress(KafkaError):
         batches.append(pack_batch(read_header(raw), raw[HEADER_SIZE:]))
-    readers = (claims_transaction, partial(read_records, max_bytes=BATCH_LIMIT, check_crc=False), _admitted)
+    readers = (looks_transactional, partial(read_records, max_bytes=BATCH_LIMIT, check_crc=False), _admitted)
     return [_of_each_buffer(read, batch, (WireError, KafkaError)) for batch in batches for read in readers][-1]
 
 
@@ -191,7 +191,7 @@ def _admitted(batch: Bytes) -> Any:
     header, body = check_produced(batch, BATCH_LIMIT), memoryview(batch)[HEADER_SIZE:]
     if header.codec:
         body = decompress(header.codec, body, BATCH_LIMIT)
-    return list(pages(body, header)), stamped(restamp_time(batch, 1), 2**63 - 1, 0)
+    return list(iter_record_pages(body, header)), stamped(restamp_time(batch, 1), 2**63 - 1, 0)
 
 
 def run_block(seed: int, block: int) -> tuple[Counter[str], float]:

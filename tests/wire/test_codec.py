@@ -13,7 +13,7 @@ from logeion.wire.buffers import FileRange
 from logeion.wire.decoding import compile_decoder
 from logeion.wire.encoding import compile_encoder
 from logeion.wire.fields import Int32, Tagged
-from logeion.wire.varints import uvarint
+from logeion.wire.varints import encode_uvarint
 
 from .samples import SLOTS, frame, full_message, message_class, slot_id
 
@@ -205,7 +205,7 @@ def copied(value: Any) -> Any:
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize("slot", [slot for slot in SLOTS if apis.APIS[slot[0]].flexible(slot[1])], ids=slot_id)
+@pytest.mark.parametrize("slot", [slot for slot in SLOTS if apis.APIS[slot[0]].is_flexible(slot[1])], ids=slot_id)
 def test_tagged_fields_nobody_knows_are_skipped(slot: tuple[int, int, str]) -> None:
     struct, version = message_class(slot), slot[1]
     for message in (struct(), full_message(struct, version)):
@@ -238,7 +238,11 @@ def test_counts_are_held_against_the_bytes_that_are_there() -> None:
 def test_a_large_frame_of_tiny_elements_is_refused_before_it_grows_tenfold() -> None:
     # Produce v9 with topics of three bytes each: an empty name, no partitions, no tags
     count = 3_000_000
-    raw = bytes.fromhex("0000 0009 00000007 ffff 00 00 ffff 000003e8") + uvarint(count + 1) + b"\x01\x01\x00" * count
+    raw = (
+        bytes.fromhex("0000 0009 00000007 ffff 00 00 ffff 000003e8")
+        + encode_uvarint(count + 1)
+        + b"\x01\x01\x00" * count
+    )
     tracemalloc.start()
     try:
         with pytest.raises(errors.MalformedError, match="too many"):

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from logeion.wire import apis, codec
 from logeion.wire.errors import EncodeError, MalformedError, WireError
-from logeion.wire.varints import uvarint
+from logeion.wire.varints import encode_uvarint
 from tests.harness.large_messages import arrays, filled, version_of
 
 
@@ -79,7 +79,7 @@ def test_both_encoders_name_the_type_error_of_a_field() -> None:
 
 def test_unknown_tagged_fields_count_as_elements_and_have_a_limit() -> None:
     header, frame = received(apis.APIS[12], apis.HeartbeatRequest())
-    few, many = (memoryview(bytes(frame[:-1]) + uvarint(count) + bytes(2 * count)) for count in (10, 2_000))
+    few, many = (memoryview(bytes(frame[:-1]) + encode_uvarint(count) + bytes(2 * count)) for count in (10, 2_000))
     assert codec.decode_small_request(header, few, 9) is None
     with pytest.raises(MalformedError, match="2000 tagged fields"):
         codec.decode_request(header, many)

@@ -48,7 +48,7 @@ def ours_back(slot: tuple[int, int, str], raw: bytes) -> Struct:
 def body_of(slot: tuple[int, int, str], raw: bytes) -> bytes:
     """The frame without its header, whose size is known from what we wrote into it."""
     key, version, kind = slot
-    flexible = APIS[key].flexible(version)
+    flexible = APIS[key].is_flexible(version)
     if kind == "request":
         return raw[10 + len("tester") + flexible :]
     return raw[4 + (flexible and key != 18) :]

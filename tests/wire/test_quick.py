@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 
 from logeion.wire import apis, quick_fetch, quick_produce
 from logeion.wire.apis import APIS
-from logeion.wire.batch import BatchHeader, header_by_bytes, stamped, stamped_copy
+from logeion.wire.batch import BatchHeader, copy_with_offset_and_epoch, parse_header_bytewise, stamped
 from logeion.wire.buffers import Buffer, FileRange
 from logeion.wire.codec import RequestHeader, decode_small_request, encode_response, parse_header
 from logeion.wire.encoding import COPIED_MAX
 from logeion.wire.errors import EncodeError, WireError
-from logeion.wire.quick_fetch import Fetch, fetch_of
+from logeion.wire.quick_fetch import Fetch, convert_fetch_request
 from logeion.wire.quick_produce import Produce
 from logeion.wire.records import Record, build_batch
 from tests.wire.quick_samples import FETCH, PRODUCE, READERS, quick_response
@@ -70,7 +70,7 @@ def agreed(data: bytes, header: RequestHeader, elements: int = ELEMENTS) -> bool
         return False
     decoded = decode_small_request(header, memoryview(data), elements)
     assert decoded is not None and fields(quick, version) == fields(decoded, version), data.hex()
-    if isinstance(quick, Produce) and (written := quick.frame(version, 7)) is not None:
+    if isinstance(quick, Produce) and (written := quick.try_encode_frame(version, 7)) is not None:
         # The writer repeats bytes of the request.
         assert flat(written) == flat(encode_response(header, quick)), data.hex()
     return True
@@ -103,7 +103,7 @@ def test_the_usual_request_is_read_quickly_also_with_bytes_behind_it(key: int, v
         data, header = framed(key, version, request)
         assert agreed(data, header) == agreed(data + chance.randbytes(3), header) == (version >= READ_SINCE[key])
         if key == FETCH:
-            assert fields(fetch_of(request, version), version) == fields(request, version)
+            assert fields(convert_fetch_request(request, version), version) == fields(request, version)
 
 
 @each_version
@@ -155,7 +155,7 @@ def test_both_readers_have_the_same_limits(key: int, version: int) -> None:
 
     assert agreed(*framed(key, version, request(ELEMENTS - 1, "x" * 32_767))) == (version >= READ_SINCE[key])
     assert not agreed(*framed(key, version, request(ELEMENTS, "")))
-    if APIS[key].flexible(version):
+    if APIS[key].is_flexible(version):
         data, header = framed(key, version, request(1, "x" * 32_768))
         assert not agreed(data, header)
         with pytest.raises(WireError):
@@ -221,7 +221,7 @@ def test_a_quick_writer_gives_the_bytes_of_the_encoder(key: int, version: int, u
         header = RequestHeader(key, version, chance.choice((0, -1, 2**31 - 1, -(2**31))), None, 0)
         quick, expected = quick_response(response, version), flat(encode_response(header, response))
         assert flat(encode_response(header, quick)) == expected
-        written = quick.frame(version, header.correlation_id)
+        written = quick.try_encode_frame(version, header.correlation_id)
         assert written is None or flat(written) == expected
         if usual:
             assert (written is not None) == (version >= WRITTEN_SINCE[key])
@@ -231,7 +231,7 @@ def test_a_quick_writer_gives_the_bytes_of_the_encoder(key: int, version: int, u
 def test_large_records_are_not_copied(version: int) -> None:
     records = [bytes(COPIED_MAX + 1), memoryview(bytes(COPIED_MAX + 1))]
     topic = apis.FetchableTopicResponse(partitions=[apis.PartitionData(records=piece) for piece in records])
-    written = quick_response(apis.FetchResponse(responses=[topic]), version).frame(version, 7)
+    written = quick_response(apis.FetchResponse(responses=[topic]), version).try_encode_frame(version, 7)
     assert all(any(piece is given for piece in written) for given in records)
 
 
@@ -260,7 +260,7 @@ def _fetched(name: str = "", times: int = 1, **row: Any) -> apis.FetchResponse:
 )
 def test_a_value_that_does_not_fit_is_left_to_the_encoder_and_its_error(key: int, version: int, response: Any) -> None:
     quick = quick_response(response, version)
-    assert quick.frame(version, 7) is None
+    assert quick.try_encode_frame(version, 7) is None
     with pytest.raises(EncodeError):
         encode_response(RequestHeader(key, version, 7, None, 0), quick)
 
@@ -278,10 +278,10 @@ def signed(bits: int) -> st.SearchStrategy[int]:
 )
 def test_a_batch_header_read_by_bytes_has_what_struct_wrote(before: bytes, values: tuple[int, ...]) -> None:
     data = before + struct.pack(">qiibIhiqqqhii", *values)
-    assert header_by_bytes(data, len(before)) == BatchHeader(*values)
+    assert parse_header_bytewise(data, len(before)) == BatchHeader(*values)
 
 
 @given(st.binary(max_size=300), signed(64), signed(32), st.sampled_from((bytes, bytearray, memoryview)))
 def test_a_stamped_copy_is_the_stamped_batch(value: bytes, offset: int, epoch: int, kind: Any) -> None:
     batch = kind(bytes(build_batch([Record(0, 1_000, None, value, [])])))
-    assert stamped_copy(batch, offset, epoch) == b"".join(stamped(batch, offset, epoch))
+    assert copy_with_offset_and_epoch(batch, offset, epoch) == b"".join(stamped(batch, offset, epoch))

@@ -29,19 +29,19 @@ noise = st.lists(pieces | st.binary(max_size=3), max_size=10).map(b"".join)
 
 
 def keys(mechanism: str = scram.SHA_256, password: str = "pencil") -> scram.Credential:
-    return scram.credential(mechanism, scram.salted_password(mechanism, password, SALT, 4096), SALT, 4096)
+    return scram.derive_credential(mechanism, scram.salted_password(mechanism, password, SALT, 4096), SALT, 4096)
 
 
 def converse(
     mechanism: str, user: str, password: str, carry: Callable[[int, bytes], bytes] = lambda number, message: message
 ) -> list[bytes]:
     """The four messages of a conversation that both sides accept. ``carry`` may change each message."""
-    client = scram.scram_client(mechanism, user, password, OURS)
+    client = scram.scram_client_exchange(mechanism, user, password, OURS)
     said = [carry(0, next(client))]
     server = scram.ScramServer(mechanism, said[0], THEIRS)
-    said.append(carry(1, server.challenge(SALT, 4096)))
+    said.append(carry(1, server.build_challenge(SALT, 4096)))
     said.append(carry(2, client.send(said[1])))
-    said.append(carry(3, server.verify(said[2], keys(mechanism, password))))
+    said.append(carry(3, server.verify_client_proof(said[2], keys(mechanism, password))))
     with pytest.raises(StopIteration):
         client.send(said[3])
     assert server.user == user
@@ -56,7 +56,7 @@ def test_both_sides_of_scram_say_what_the_rfc_says() -> None:
 @given(st.sampled_from(list(scram.HASHES)), texts, texts)
 def test_any_name_and_password_get_through(mechanism: str, user: str, password: str) -> None:
     converse(mechanism, user, password)
-    assert sasl.read_plain(next(sasl.plain_client(user, password))) == (user, password)
+    assert sasl.parse_plain_message(next(sasl.plain_client_exchange(user, password))) == (user, password)
 
 
 @given(st.integers(0, 3), st.integers(0, 200), st.integers(0, 255))
@@ -72,7 +72,7 @@ def test_scram_fails_if_a_byte_changes_on_the_way(which: int, at: int, byte: int
 @pytest.mark.parametrize(("nonce", "password"), [("another", "pencil"), (THEIRS, "pen")])
 def test_a_proof_holds_only_for_its_nonce_and_password(nonce: str, password: str) -> None:
     with pytest.raises(SaslAuthenticationFailedError):
-        scram.ScramServer(scram.SHA_256, EXAMPLE[0], nonce).verify(EXAMPLE[2], keys(password=password))
+        scram.ScramServer(scram.SHA_256, EXAMPLE[0], nonce).verify_client_proof(EXAMPLE[2], keys(password=password))
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_scram_refuses_what_it_cannot_honour(first: bytes) -> None:
 
 @pytest.mark.parametrize("challenge", [b"r=ab,s=AAAA,i=4095", b"r=ab,s=AAAA,i=2000000000", b"r=a,s=AAAA,i=4096"])
 def test_the_client_refuses_a_weak_or_endless_challenge(challenge: bytes) -> None:
-    client = scram.scram_client(scram.SHA_256, "u", "p", "a")
+    client = scram.scram_client_exchange(scram.SHA_256, "u", "p", "a")
     next(client)
     with pytest.raises(SaslAuthenticationFailedError):
         client.send(challenge)
@@ -93,16 +93,21 @@ def test_the_client_refuses_a_weak_or_endless_challenge(challenge: bytes) -> Non
 
 @given(st.text("aZ09._~+/-", min_size=1), st.dictionaries(st.text("abX", min_size=1), st.text("auth= ,\t")))
 def test_a_token_gets_through_beside_any_extensions(token: str, extensions: dict[str, str]) -> None:
-    assert sasl.read_bearer(next(sasl.bearer_client(token, extensions))) == (token, "")
+    assert sasl.parse_bearer_message(next(sasl.bearer_client_exchange(token, extensions))) == (token, "")
 
 
 @given(noise)
 def test_arbitrary_bytes_raise_only_kafkas_error(message: bytes) -> None:
-    client = scram.scram_client(scram.SHA_256, "u", "p", "a")
+    client = scram.scram_client_exchange(scram.SHA_256, "u", "p", "a")
     next(client)
     server = scram.ScramServer(scram.SHA_256, EXAMPLE[0], THEIRS)
-    for read in (sasl.read_plain, sasl.read_bearer, client.send, lambda m: scram.ScramServer(scram.SHA_256, m, "b")):
+    for read in (
+        sasl.parse_plain_message,
+        sasl.parse_bearer_message,
+        client.send,
+        lambda m: scram.ScramServer(scram.SHA_256, m, "b"),
+    ):
         with contextlib.suppress(SaslAuthenticationFailedError):
             read(message)
     with pytest.raises(SaslAuthenticationFailedError):
-        server.verify(message, scram.Credential(SALT, bytes(32), bytes(32), 4096))
+        server.verify_client_proof(message, scram.Credential(SALT, bytes(32), bytes(32), 4096))

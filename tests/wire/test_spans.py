@@ -13,8 +13,8 @@ from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.compression import GZIP, decompress
 from logeion.wire.errors import CorruptMessageError, OversizedError
 from logeion.wire.record_walk import PAGE_ITEMS, WINDOW_BYTES
-from logeion.wire.records import Record, batch_records, build_batch
-from logeion.wire.spans import pages, parts
+from logeion.wire.records import Record, build_batch, decode_batch_records
+from logeion.wire.spans import iter_record_pages, split_batch_by_page
 
 FIELD = st.none() | st.binary(max_size=80)
 RECORDS = st.lists(
@@ -33,9 +33,9 @@ def test_walk_and_parser_agree_on_whole_and_on_damaged_records(records: list[Rec
     body[at : at + len(noise)] = noise
     batch = memoryview(pack_batch(read_header(sound), body))
     header = read_header(batch)
-    walk = (span[:4] for page in pages(batch[HEADER_SIZE:], header) for span in page)
+    walk = (span[:4] for page in iter_record_pages(batch[HEADER_SIZE:], header) for span in page)
     try:
-        parsed = batch_records(batch, header, max_bytes=2**20)
+        parsed = decode_batch_records(batch, header, max_bytes=2**20)
     except CorruptMessageError:
         with pytest.raises(CorruptMessageError):
             list(walk)
@@ -46,15 +46,15 @@ def test_walk_and_parser_agree_on_whole_and_on_damaged_records(records: list[Rec
 def test_the_headers_of_one_record_take_many_pages_and_count_against_a_limit() -> None:
     batch = memoryview(build_batch([Record(n, 1, b"k", b"v", [("", None)] * 10 * PAGE_ITEMS) for n in range(2)]))
     header = read_header(batch)
-    assert len(list(pages(batch[HEADER_SIZE:], header))) >= 20
+    assert len(list(iter_record_pages(batch[HEADER_SIZE:], header))) >= 20
     with pytest.raises(OversizedError):
-        batch_records(batch, header, max_bytes=2**20, max_headers=15 * PAGE_ITEMS)
+        decode_batch_records(batch, header, max_bytes=2**20, max_headers=15 * PAGE_ITEMS)
 
 
 def test_the_parts_of_a_batch_have_all_its_records() -> None:
     records = [Record(7 + 2 * n, n, b"%d" % n, None, [("h", b"x")] * (n % 3)) for n in range(1_000)]
     batch = memoryview(build_batch(records))
-    found = [batch_records(*part, max_bytes=2**20) for part in parts(batch, read_header(batch))]
+    found = [decode_batch_records(*part, max_bytes=2**20) for part in split_batch_by_page(batch, read_header(batch))]
     assert [record for some in found for record in some] == records
     assert max(map(len, found)) <= PAGE_ITEMS
 
@@ -74,5 +74,5 @@ def test_each_field_may_lie_at_the_end_of_a_window() -> None:
         for row in rows:
             records = [Record(0, 0, *row), Record(2**20, 2**62, b"key" * 22, None, [("h", None)])]
             batch = memoryview(build_batch(records))
-            found = [span[:4] for page in pages(batch[HEADER_SIZE:], read_header(batch)) for span in page]
+            found = [span[:4] for page in iter_record_pages(batch[HEADER_SIZE:], read_header(batch)) for span in page]
             assert found == [(record.offset, record.timestamp, record.key, record.value is None) for record in records]

@@ -38,7 +38,7 @@ class SaveSnapshot(msgspec.Struct, frozen=True, gc=False):
     """Store this snapshot durably before anything is deleted from the log.
 
     Then entries that end at or before ``start`` may be deleted. With ``reset`` the whole log is deleted, because it
-    does not continue the snapshot. After a crash in between, ``log.continued`` tells which entries to keep.
+    does not continue the snapshot. After a crash in between, ``log.entries_matching_snapshot`` tells which entries to keep.
     """
 
     snapshot: Snapshot
@@ -73,5 +73,5 @@ class Effects(msgspec.Struct):
     committed: list[Entry | Snapshot] = []
 
 
-def send(out: list[Send], to: VoterId, message: Told) -> None:
+def queue_message(out: list[Send], to: VoterId, message: Told) -> None:
     out.append(Send(to, message))

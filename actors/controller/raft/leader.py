@@ -14,12 +14,12 @@ from ...messages.quorum import (
     TakeOver,
     VoterId,
 )
-from .effects import AppendLog, Effects, Send, send
+from .effects import AppendLog, Effects, Send, queue_message
 from .roles import LONG_AGO, Candidate, Leader, PeerProgress
 from .state import Voter
 
 
-def begin(voter: Voter, now: float, out: Effects) -> None:
+def become_leader(voter: Voter, now: float, out: Effects) -> None:
     """Begin to lead, with an entry of the new term: earlier entries can be committed only with it (paper 5.4.2)."""
     log = voter.log
     leader = Leader(began=now, term_end=log.end + 1, beat_at=now + voter.settings.heartbeat_s)
@@ -27,10 +27,10 @@ def begin(voter: Voter, now: float, out: Effects) -> None:
     leader.founding = isinstance(won, Candidate) and not voter.is_majority(won.granted - won.blank)
     leader.progress = {peer: PeerProgress(next=log.end) for peer in voter.peers}
     voter.role = leader
-    _append(voter, [Entry(log.end, voter.term)], out)
+    _append_entries(voter, [Entry(log.end, voter.term)], out)
     # The leader's vote for itself may be written only in this step. Entries must not be sent before that.
-    _send_to_all(voter, leader, now, out.after)
-    advance(voter, leader, now, out)
+    _replicate_to_all(voter, leader, now, out.after)
+    advance_commit_index(voter, leader, now, out)
 
 
 def propose(voter: Voter, leader: Leader, proposals: list[Proposal], now: float, out: Effects) -> None:
@@ -48,25 +48,25 @@ def propose(voter: Voter, leader: Leader, proposals: list[Proposal], now: float,
     for proposal in proposals:
         entries.append(Entry(end, voter.term, proposal.count, proposal.data))
         end += proposal.count
-    _append(voter, entries, out)
-    _send_to_all(voter, leader, now, out.before)
-    advance(voter, leader, now, out)
+    _append_entries(voter, entries, out)
+    _replicate_to_all(voter, leader, now, out.before)
+    advance_commit_index(voter, leader, now, out)
 
 
-def appended(voter: Voter, leader: Leader, message: EntriesAppended, now: float, out: Effects) -> None:
+def on_append_response(voter: Voter, leader: Leader, message: EntriesAppended, now: float, out: Effects) -> None:
     """Take a follower's answer: its log equals the leader's up to ``match``, or else the leader goes back to the last
     place where both logs can agree."""
     progress = leader.progress.get(message.voter)
-    if progress is None or not _note_disk(progress, message, now):
+    if progress is None or not _record_blank_state(progress, message, now):
         return
-    expected = _note_answer(progress, message.sent)
+    expected = _record_response(progress, message.sent)
     if message.match >= 0:
         progress.match = max(progress.match, message.match)
         progress.next = max(progress.next, progress.match)
-        advance(voter, leader, now, out)
+        advance_commit_index(voter, leader, now, out)
         if voter.committed >= leader.term_end:
             voter.blank = False
-            _note_founded(voter, leader)
+            _end_founding_if_majority(voter, leader)
     elif expected:
         if message.hint_end < progress.match:
             # The follower has lost entries that it had acknowledged.
@@ -74,31 +74,37 @@ def appended(voter: Voter, leader: Leader, message: EntriesAppended, now: float,
             if message.blank:
                 # The disk was lost again, so a proof that we lead must be newer than this second loss.
                 progress.blank_since = now
-        common = voter.log.newest(message.hint_end, message.hint_term)
+        common = voter.log.last_entry_at_most(message.hint_end, message.hint_term)
         # ``None``: the common entry is compacted. A ``next`` before the log's start makes ``replicate`` send the
         # snapshot.
         progress.next = max(progress.match, common[0] if common is not None else -1)
-    _send_news(voter, message.voter, now, out)
+    _replicate_if_behind(voter, message.voter, now, out)
 
 
-def received(voter: Voter, leader: Leader, message: SnapshotReceived, now: float, out: Effects) -> None:
+def on_snapshot_response(voter: Voter, leader: Leader, message: SnapshotReceived, now: float, out: Effects) -> None:
     """Send the next piece of the snapshot, because the follower has received the last one."""
     progress = leader.progress.get(message.voter)
-    if progress is None or not _note_disk(progress, message, now) or not _note_answer(progress, message.sent):
+    if (
+        progress is None
+        or not _record_blank_state(progress, message, now)
+        or not _record_response(progress, message.sent)
+    ):
         return
     if message.end == progress.snapshot_end:
         progress.position = message.position
-    _send_news(voter, message.voter, now, out)
+    _replicate_if_behind(voter, message.voter, now, out)
 
 
-def beat(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
+def send_heartbeats_or_resign(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
     """Send heartbeats, or stop leading if no majority has answered for too long (check-quorum, thesis 6.2)."""
     settings = voter.settings
-    if now >= max(quorum_contact(voter, leader, now), leader.began) + settings.election_min_s + voter.slack(now):
-        voter.follow(voter.term, None, now)
+    if now >= max(
+        last_quorum_contact(voter, leader, now), leader.began
+    ) + settings.election_min_s + voter.timeout_slack_s(now):
+        voter.become_follower(voter.term, None, now)
         return
     if leader.joining is not None and now >= leader.join_until:
-        _forget(leader, leader.joining)
+        _drop_peer_progress(leader, leader.joining)
         leader.joining = None
     leader.last_beat, leader.beat_at = now, now + settings.heartbeat_s
     for peer in leader.progress:
@@ -115,58 +121,62 @@ def resign(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
     if not peers:
         return
     heir = max(peers, key=lambda peer: (leader.progress[peer].match, leader.progress[peer].contact))
-    send(out.after, heir, TakeOver(term=voter.term, voter=voter.me))
-    voter.follow(voter.term, None, now)
+    queue_message(out.after, heir, TakeOver(term=voter.term, voter=voter.me))
+    voter.become_follower(voter.term, None, now)
 
 
-def quorum_contact(voter: Voter, leader: Leader, now: float) -> float:
+def last_quorum_contact(voter: Voter, leader: Leader, now: float) -> float:
     """The latest time at which a majority, this leader included, surely followed this leader."""
-    heard = {peer: each.contact for peer, each in leader.progress.items() if _counts(voter, leader, each)}
-    return _majority([now if peer == voter.me else heard.get(peer, LONG_AGO) for peer in voter.log.voters])
+    heard = {
+        peer: each.contact for peer, each in leader.progress.items() if _counts_toward_majority(voter, leader, each)
+    }
+    return _highest_majority_value(
+        [now if peer == voter.me else heard.get(peer, LONG_AGO) for peer in voter.log.voters]
+    )
 
 
 def lease_until(voter: Voter, leader: Leader, now: float) -> float:
     """Until when no other voter can lead: a majority has heard from this leader and elects no other (thesis 6.4.1).
-    ``election.miss_leader`` has the one exception.
+    ``election.on_leader_gone`` has the one exception.
 
     There is no lease before an entry of this term is committed: until then the leader does not know what is committed.
     """
     if voter.committed < leader.term_end:
         return LONG_AGO
-    return quorum_contact(voter, leader, now) + voter.settings.lease_s
+    return last_quorum_contact(voter, leader, now) + voter.settings.lease_s
 
 
-def confirmed_at(voter: Voter, leader: Leader, now: float) -> float:
+def reads_confirmed_until(voter: Voter, leader: Leader, now: float) -> float:
     """Reads that came up to this time may be answered: no later leader had been elected by then (thesis 6.4).
 
     The lease alone is not enough, because voters that take this leader for killed do not wait for its end.
     """
-    return quorum_contact(voter, leader, now) if lease_until(voter, leader, now) > now else LONG_AGO
+    return last_quorum_contact(voter, leader, now) if lease_until(voter, leader, now) > now else LONG_AGO
 
 
-def hurry_beat(voter: Voter, leader: Leader, asked_at: float, now: float) -> None:
+def schedule_early_heartbeat(voter: Voter, leader: Leader, asked_at: float, now: float) -> None:
     """Make the heartbeats due that confirm a read. Reads that come during a round share the next one."""
-    if leader.last_beat <= quorum_contact(voter, leader, now) < asked_at:
+    if leader.last_beat <= last_quorum_contact(voter, leader, now) < asked_at:
         leader.beat_at = min(leader.beat_at, now)
 
 
-def advance(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
+def advance_commit_index(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
     """Commit the entries that a majority has on disk, and do what depends on that."""
-    end = committable(voter, leader)
+    end = committable_offset(voter, leader)
     if end <= voter.committed:
-        _join(voter, leader, now, out)
+        _promote_joiner_if_caught_up(voter, leader, now, out)
         return
     voter.commit(end, out)
     for peer in leader.progress:
-        _send_news(voter, peer, now, out)
+        _replicate_if_behind(voter, peer, now, out)
     if voter.me not in voter.log.voters and voter.committed >= voter.log.voters_end:
         # The removal of this leader is committed; until now it led without counting itself (thesis 4.2.2).
-        voter.follow(voter.term, None, now)
+        voter.become_follower(voter.term, None, now)
         return
-    _join(voter, leader, now, out)
+    _promote_joiner_if_caught_up(voter, leader, now, out)
 
 
-def committable(voter: Voter, leader: Leader) -> int:
+def committable_offset(voter: Voter, leader: Leader) -> int:
     """The end up to which a majority has synced the log, if an entry of this term ends there; otherwise the old commit
     index.
 
@@ -174,17 +184,19 @@ def committable(voter: Voter, leader: Leader) -> int:
     committed by an entry of this term that follows it.
     """
     log = voter.log
-    synced = {peer: each.match for peer, each in leader.progress.items() if _counts(voter, leader, each)}
-    end = _majority([log.end if peer == voter.me else synced.get(peer, 0) for peer in log.voters])
+    synced = {
+        peer: each.match for peer, each in leader.progress.items() if _counts_toward_majority(voter, leader, each)
+    }
+    end = _highest_majority_value([log.end if peer == voter.me else synced.get(peer, 0) for peer in log.voters])
     return int(end) if log.term_at(int(end)) == voter.term else voter.committed
 
 
 def add_voter(voter: Voter, leader: Leader, peer: VoterId, now: float, out: Effects) -> None:
-    """Begin to send the log to the new node; ``advance`` makes the node a voter once it has caught up.
+    """Begin to send the log to the new node; ``advance_commit_index`` makes the node a voter once it has caught up.
 
     Raises ``DuplicateVoterError``, or ``RequestTimedOutError`` while another change is under way.
     """
-    _check_settled(voter, leader)
+    _check_voter_change_allowed(voter, leader)
     if peer in voter.log.voters:
         raise errors.DuplicateVoterError(f"node {peer} is a voter of the metadata quorum already")
     leader.joining, leader.join_until = peer, now + voter.settings.join_s
@@ -198,15 +210,15 @@ def remove_voter(voter: Voter, leader: Leader, peer: VoterId, now: float, out: E
     Raises ``VoterNotFoundError`` (also for the last voter), or ``RequestTimedOutError`` while another change is under
     way.
     """
-    _check_settled(voter, leader)
+    _check_voter_change_allowed(voter, leader)
     voters = tuple(other for other in voter.log.voters if other != peer)
     if peer not in voter.log.voters or not voters:
         raise errors.VoterNotFoundError(f"node {peer} is not a voter of the metadata quorum, or its only one")
-    _change(voter, leader, voters, now, out)
-    _forget(leader, peer)
+    _append_voter_set(voter, leader, voters, now, out)
+    _drop_peer_progress(leader, peer)
 
 
-def _check_settled(voter: Voter, leader: Leader) -> None:
+def _check_voter_change_allowed(voter: Voter, leader: Leader) -> None:
     """Refuse a change of voters while another one is under way, and before this term's first commit.
 
     Two sets that are each one step from a third can have majorities without a common voter (thesis 4.1 and its
@@ -219,7 +231,7 @@ def _check_settled(voter: Voter, leader: Leader) -> None:
         )
 
 
-def _join(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
+def _promote_joiner_if_caught_up(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
     """Make the joining node a voter, if it has everything that is committed."""
     peer = leader.joining
     if peer is None or leader.progress[peer].match < max(voter.committed, leader.term_end):
@@ -227,30 +239,30 @@ def _join(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
     if leader.progress[peer].blank_since is not None:
         return
     leader.joining = None
-    _change(voter, leader, tuple(sorted((*voter.log.voters, peer))), now, out)
+    _append_voter_set(voter, leader, tuple(sorted((*voter.log.voters, peer))), now, out)
 
 
-def _change(voter: Voter, leader: Leader, voters: tuple[VoterId, ...], now: float, out: Effects) -> None:
-    _append(voter, [Entry(voter.log.end, voter.term, voters=voters)], out)
-    _send_to_all(voter, leader, now, out.after)
-    advance(voter, leader, now, out)
+def _append_voter_set(voter: Voter, leader: Leader, voters: tuple[VoterId, ...], now: float, out: Effects) -> None:
+    _append_entries(voter, [Entry(voter.log.end, voter.term, voters=voters)], out)
+    _replicate_to_all(voter, leader, now, out.after)
+    advance_commit_index(voter, leader, now, out)
 
 
-def _forget(leader: Leader, peer: VoterId) -> None:
+def _drop_peer_progress(leader: Leader, peer: VoterId) -> None:
     leader.progress.pop(peer, None)
 
 
-def _append(voter: Voter, entries: list[Entry], out: Effects) -> None:
+def _append_entries(voter: Voter, entries: list[Entry], out: Effects) -> None:
     voter.log.append(entries)
     out.writes.append(AppendLog(entries))
 
 
-def _send_to_all(voter: Voter, leader: Leader, now: float, out: list[Send]) -> None:
+def _replicate_to_all(voter: Voter, leader: Leader, now: float, out: list[Send]) -> None:
     for peer in leader.progress:
         replicate(voter, leader, peer, now, out)
 
 
-def _send_news(voter: Voter, peer: VoterId, now: float, out: Effects) -> None:
+def _replicate_if_behind(voter: Voter, peer: VoterId, now: float, out: Effects) -> None:
     """Send to this node what it lacks, even if that is only the new commit index."""
     leader = voter.role
     if not isinstance(leader, Leader) or peer not in leader.progress:
@@ -283,10 +295,13 @@ def replicate(voter: Voter, leader: Leader, peer: VoterId, now: float, out: list
         entries=entries,
         committed=voter.committed,
         sure=leader.founding
-        or (since is not None and (_is_needed(voter, leader) or quorum_contact(voter, leader, now) >= since)),
+        or (
+            since is not None
+            and (_is_in_every_majority(voter, leader) or last_quorum_contact(voter, leader, now) >= since)
+        ),
         confirms_reads=True,
     )
-    send(out, peer, message)
+    queue_message(out, peer, message)
 
 
 def _send_snapshot(voter: Voter, progress: PeerProgress, peer: VoterId, now: float, out: list[Send]) -> None:
@@ -305,10 +320,10 @@ def _send_snapshot(voter: Voter, progress: PeerProgress, peer: VoterId, now: flo
         position=progress.position,
         data=piece,
     )
-    send(out, peer, message)
+    queue_message(out, peer, message)
 
 
-def _note_answer(progress: PeerProgress, sent: float) -> bool:
+def _record_response(progress: PeerProgress, sent: float) -> bool:
     """Note an answer. Returns whether it answers the message with content that is under way."""
     progress.contact = max(progress.contact, sent)
     if progress.sent != sent:
@@ -317,7 +332,7 @@ def _note_answer(progress: PeerProgress, sent: float) -> bool:
     return True
 
 
-def _note_disk(progress: PeerProgress, message: EntriesAppended | SnapshotReceived, now: float) -> bool:
+def _record_blank_state(progress: PeerProgress, message: EntriesAppended | SnapshotReceived, now: float) -> bool:
     """Note whether the voter is blank. Returns False for a late answer that may speak of the voter's old, lost disk."""
     if message.blank:
         if progress.blank_since is None:
@@ -329,22 +344,22 @@ def _note_disk(progress: PeerProgress, message: EntriesAppended | SnapshotReceiv
     return True
 
 
-def _note_founded(voter: Voter, leader: Leader) -> None:
+def _end_founding_if_majority(voter: Voter, leader: Leader) -> None:
     """End ``founding`` once a majority is no longer blank: a voter that comes with an empty disk later has lost one."""
     heard = {peer for peer, each in leader.progress.items() if each.contact > LONG_AGO and each.blank_since is None}
     if leader.founding and voter.is_majority({voter.me, *heard}):
         leader.founding = False
 
 
-def _counts(voter: Voter, leader: Leader, progress: PeerProgress) -> bool:
+def _counts_toward_majority(voter: Voter, leader: Leader, progress: PeerProgress) -> bool:
     """Whether this voter's answers count for a majority.
 
     A blank voter has forgotten its term, so even a leader that was deposed long ago could get its acknowledgement.
     """
-    return leader.founding or progress.blank_since is None or _is_needed(voter, leader)
+    return leader.founding or progress.blank_since is None or _is_in_every_majority(voter, leader)
 
 
-def _is_needed(voter: Voter, leader: Leader) -> bool:
+def _is_in_every_majority(voter: Voter, leader: Leader) -> bool:
     """Whether no later leader can have been elected without this leader's vote: two voters are a majority only
     together.
 
@@ -356,6 +371,6 @@ def _is_needed(voter: Voter, leader: Leader) -> bool:
     return settled and len(log.voters) == 2 and voter.me in log.voters
 
 
-def _majority(values: list[float] | list[int]) -> float:
+def _highest_majority_value(values: list[float] | list[int]) -> float:
     """The highest value that a majority reaches."""
     return sorted(values, reverse=True)[len(values) // 2]

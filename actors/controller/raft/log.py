@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from ...messages.quorum import Entry, Snapshot, VoterId
 
 
-def continued(snapshot: Snapshot, entries: Sequence[Entry]) -> list[Entry]:
+def entries_matching_snapshot(snapshot: Snapshot, entries: Sequence[Entry]) -> list[Entry]:
     """The stored entries that belong to the snapshot's history: those that follow it and those kept from before its
     end. There are none if the log has another history.
 
@@ -69,7 +69,7 @@ class RaftLog:
         return self._voters[-1][0]
 
     @property
-    def voters_before(self) -> tuple[VoterId, ...]:
+    def previous_voters(self) -> tuple[VoterId, ...]:
         """The set before ``voters``; ``voters`` itself if a snapshot has replaced the entry with the older set."""
         return self._voters[-2:][0][1]
 
@@ -113,7 +113,7 @@ class RaftLog:
                     return found[:number]
         return found
 
-    def newest(self, end: int, term: int) -> tuple[int, int] | None:
+    def last_entry_at_most(self, end: int, term: int) -> tuple[int, int] | None:
         """The (end, term) of the last entry that ends at or before ``end`` and has at most this ``term``; ``None`` if
         that entry is compacted.
 
@@ -128,7 +128,7 @@ class RaftLog:
             return self._base
         return None
 
-    def install(self, snapshot: Snapshot, tail: int) -> bool:
+    def install_snapshot(self, snapshot: Snapshot, tail: int) -> bool:
         """Replace the entries before the snapshot's end with the snapshot, except those that end after ``tail``.
 
         Returns False if the log had another history; then all its entries are dropped.

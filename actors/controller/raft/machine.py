@@ -67,8 +67,8 @@ class Raft(Voter):
     def confirm_reads(self, newest: float, now: float) -> float:
         """Returns up to which time of arrival reads may be answered. If the ``newest`` read came later, the
         ``deadline`` moves forward. Raises ``NotControllerError``."""
-        leader.hurry_beat(self, self._leading(), newest, now)
-        return leader.confirmed_at(self, self._leading(), now)
+        leader.schedule_early_heartbeat(self, self._require_leader_role(), newest, now)
+        return leader.reads_confirmed_until(self, self._require_leader_role(), now)
 
     def step(self, message: Input, now: float) -> Effects:
         """Take one message. The shell must carry out the returned effects before the next step (see ``effects``).
@@ -80,34 +80,34 @@ class Raft(Voter):
         before, blank = (self.term, self.voted_for), self.blank
         match message:
             case Elapsed():
-                self._elapsed(now, out)
+                self._on_timer(now, out)
             case AskVote():
-                election.asked(self, message, now, out)
+                election.on_vote_request(self, message, now, out)
             case VoteAnswered():
-                election.answered(self, message, now, out)
+                election.on_vote_response(self, message, now, out)
             case AppendEntries():
-                follower.append(self, message, now, out)
+                follower.on_append_entries(self, message, now, out)
             case InstallSnapshot():
-                follower.install(self, message, now, out)
+                follower.on_install_snapshot(self, message, now, out)
             case EntriesAppended() | SnapshotReceived():
-                self._answered(message, now, out)
+                self._on_follower_response(message, now, out)
             case Propose():
-                leader.propose(self, self._leading(), message.proposals, now, out)
+                leader.propose(self, self._require_leader_role(), message.proposals, now, out)
             case AddVoter():
-                leader.add_voter(self, self._leading(), message.voter, now, out)
+                leader.add_voter(self, self._require_leader_role(), message.voter, now, out)
             case RemoveVoter():
-                leader.remove_voter(self, self._leading(), message.voter, now, out)
+                leader.remove_voter(self, self._require_leader_role(), message.voter, now, out)
             case Resign():
                 if isinstance(self.role, Leader):
                     leader.resign(self, self.role, now, out)
             case TakeOver():
-                election.take_over(self, message, now, out)
+                election.on_leader_resigned(self, message, now, out)
             case Restarted():
-                election.forget_leader(self, message, now)
+                election.on_leader_restarted(self, message, now)
             case LeaderGone():
-                election.miss_leader(self, message, now)
+                election.on_leader_gone(self, message, now)
             case Compact():
-                self._compact(message, out)
+                self._compact_log(message, out)
             case _:
                 assert_never(message)
         if (self.term, self.voted_for) != before:
@@ -116,44 +116,44 @@ class Raft(Voter):
             out.writes.insert(0, SaveVote(self.term, self.voted_for, self.blank))
         return out
 
-    def _elapsed(self, now: float, out: Effects) -> None:
+    def _on_timer(self, now: float, out: Effects) -> None:
         if now < self.deadline:
             return
         if self.restarted:
             self.restarted = False
-            election.tell_restart(self, out)
+            election.announce_restart(self, out)
             return
-        more_s = self.note_late(now - self.deadline, now)
+        more_s = self.record_timer_lateness(now - self.deadline, now)
         match self.role:
             case Follower() as role if more_s:
                 role.elect_at = now + more_s
             case Follower() | PreCandidate() | Candidate():
-                election.campaign(self, now, out)
+                election.start_pre_vote(self, now, out)
             case Leader() as role:
-                leader.beat(self, role, now, out)
+                leader.send_heartbeats_or_resign(self, role, now, out)
             case _:
                 assert_never(self.role)
 
-    def _answered(self, message: EntriesAppended | SnapshotReceived, now: float, out: Effects) -> None:
+    def _on_follower_response(self, message: EntriesAppended | SnapshotReceived, now: float, out: Effects) -> None:
         if message.term > self.term:
-            self.follow(message.term, None, now)
+            self.become_follower(message.term, None, now)
         if not isinstance(self.role, Leader) or message.term < self.term:
             return
         if isinstance(message, EntriesAppended):
-            leader.appended(self, self.role, message, now, out)
+            leader.on_append_response(self, self.role, message, now, out)
         else:
-            leader.received(self, self.role, message, now, out)
+            leader.on_snapshot_response(self, self.role, message, now, out)
 
-    def _compact(self, message: Compact, out: Effects) -> None:
+    def _compact_log(self, message: Compact, out: Effects) -> None:
         """Replace the entries before ``end``, which this voter has applied, with a snapshot."""
         term = self.log.term_at(message.end)
         assert term is not None and message.end <= self.committed, f"{message.end} is not a committed entry's end"
         if message.end > self.log.snapshot.end:
             snapshot = Snapshot(message.end, term, self.log.voters_at(message.end), message.data)
-            kept = self.log.install(snapshot, message.tail)
+            kept = self.log.install_snapshot(snapshot, message.tail)
             out.writes.append(SaveSnapshot(snapshot, start=self.log.start, reset=not kept))
 
-    def _leading(self) -> Leader:
+    def _require_leader_role(self) -> Leader:
         if not isinstance(self.role, Leader):
             known = "no leader is known" if self.leader is None else f"voter {self.leader} leads"
             raise NotControllerError(f"voter {self.me} does not lead the metadata quorum: {known}")

@@ -96,7 +96,7 @@ class PeerProgress(msgspec.Struct):
     snapshot_end: int = -1
     blank_since: float | None = None
     """When this leader learned that the node is a blank voter. Its answers do not count for a majority until it is no
-    longer blank; ``leader._counts`` has the exceptions."""
+    longer blank; ``leader._counts_toward_majority`` has the exceptions."""
 
 
 class Leader(msgspec.Struct):

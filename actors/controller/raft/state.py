@@ -8,7 +8,7 @@ import msgspec
 
 from ...messages.quorum import Entry, Snapshot, VoterId
 from .effects import Effects
-from .log import RaftLog, continued
+from .log import RaftLog, entries_matching_snapshot
 from .roles import LONG_AGO, Follower, Role
 
 VOTE_WAITS_MAX = 4
@@ -64,7 +64,7 @@ class Stored(msgspec.Struct, frozen=True):
     """Whether this node has seen the cluster's id committed, even if its log is empty."""
 
 
-def chance(seed: int, draw: int) -> float:
+def seeded_random(seed: int, draw: int) -> float:
     """Pseudo-random number ``draw`` of this seed, in [0, 1) (splitmix64): the machine needs no other randomness."""
     z = (seed + (draw + 1) * 0x9E3779B97F4A7C15) & 0xFFFFFFFFFFFFFFFF
     z = ((z ^ (z >> 30)) * 0xBF58476D1CE4E5B9) & 0xFFFFFFFFFFFFFFFF
@@ -89,18 +89,18 @@ class Voter:
         self.blank: bool = stored.blank
         self._founded = stored.founded
         self._told_voters = {*stored.cut_voters, *stored.first_voters}
-        self.log: RaftLog = RaftLog(stored.snapshot, continued(stored.snapshot, stored.entries))
+        self.log: RaftLog = RaftLog(stored.snapshot, entries_matching_snapshot(stored.snapshot, stored.entries))
         self.committed: int = stored.snapshot.end
         self._seed = seed
         self._draws = 0
         self._slack_s, self._slack_at = 0.0, now
-        self.role: Role = self._first_role(now)
-        # Until when a pre-vote needs all voters; None before the first majority (see ``election._may_go_on``).
+        self.role: Role = self._initial_role(now)
+        # Until when a pre-vote needs all voters; None before the first majority (see ``election._is_majority_enough``).
         self.gather_until: float | None = None
         # Whether this voter must still tell the others that it has restarted: it may have been the leader of its term.
         self.restarted: bool = bool(self.peers) and self.term > 0 and self.voted_for == me
 
-    def _first_role(self, now: float) -> Follower:
+    def _initial_role(self, now: float) -> Follower:
         """A follower that waits before it stands for election.
 
         Before a restart this voter may have promised the leader of its term to elect no other leader for a while, and
@@ -110,13 +110,15 @@ class Voter:
         voters = self.log.voters
         # The node must also have been the only voter before the last change in the log: a leader of that time may still
         # lead.
-        if voters == self.log.voters_before == (self.me,):
+        if voters == self.log.previous_voters == (self.me,):
             return Follower(leader=None, heard=now, elect_at=now)
         election_s = self.settings.election_min_s
         if self.term == 0 and self.me in voters:
             rank = sorted(voters).index(self.me)
-            return Follower(leader=None, heard=LONG_AGO, elect_at=now + rank * (election_s / 2 + self.short_wait()))
-        return Follower(leader=None, heard=now, elect_at=now + election_s + self.short_wait())
+            return Follower(
+                leader=None, heard=LONG_AGO, elect_at=now + rank * (election_s / 2 + self.random_jitter_s())
+            )
+        return Follower(leader=None, heard=now, elect_at=now + election_s + self.random_jitter_s())
 
     @property
     def peers(self) -> list[VoterId]:
@@ -133,7 +135,7 @@ class Voter:
         return {*self.log.voters, *self._told_voters} if self.blank else set(self.log.voters)
 
     @property
-    def founded(self) -> bool:
+    def is_cluster_founded(self) -> bool:
         """Whether the cluster is known to have committed entries. Only a commit ends the blank state."""
         return self._founded or self.committed > 0 or (self.log.end > 0 and not self.blank)
 
@@ -142,25 +144,25 @@ class Voter:
         """Whether this voter must copy the log before it may lead. Its empty log would found a second cluster."""
         return self._founded and self.log.end == 0 and bool(self.peers)
 
-    def note_founded(self, now: float) -> None:
+    def mark_cluster_founded(self, now: float) -> None:
         """Another node reports committed entries. A candidate with an empty log gives up."""
         self._founded = True
         if self.awaits_log and not isinstance(self.role, Follower):
-            self.follow(self.term, None, now)
+            self.become_follower(self.term, None, now)
 
-    def slack(self, now: float) -> float:
+    def timeout_slack_s(self, now: float) -> float:
         """How much longer this voter waits for the others, because it has lately had to wait for a CPU itself.
 
         Voters that are all slow would otherwise never keep a leader. The lease does not grow, so it stays safe.
         """
         return float(self._slack_s * 0.5 ** ((now - self._slack_at) / SLACK_HALF_LIFE_S))
 
-    def note_late(self, late_s: float, now: float) -> float:
+    def record_timer_lateness(self, late_s: float, now: float) -> float:
         """Count a timer's lateness. Returns by how much the slack has grown.
 
         The slack about doubles at most, so a single long pause does not slow the next election.
         """
-        before = self.slack(now)
+        before = self.timeout_slack_s(now)
         wanted = min(SLACK_FACTOR * late_s, 2 * before + LATE_S, SLACK_MAX_S)
         if late_s <= LATE_S or wanted < before + LATE_S or not self.peers:
             return 0.0
@@ -171,18 +173,18 @@ class Voter:
         """A new random timeout at each call, so that candidates that collided once do not collide again (paper 5.2)."""
         self._draws += 1
         settings = self.settings
-        return settings.election_min_s + (settings.election_max_s - settings.election_min_s) * chance(
+        return settings.election_min_s + (settings.election_max_s - settings.election_min_s) * seeded_random(
             self._seed, self._draws
         )
 
-    def short_wait(self) -> float:
+    def random_jitter_s(self) -> float:
         """A random time of at most a fifth of ``election_max_s`` - ``election_min_s``."""
         return (self.election_timeout() - self.settings.election_min_s) * 0.2
 
     def retry_timeout(self) -> float:
         """How long to wait for votes before asking again. It is short, because the next question is a pre-vote, which
         disturbs no other voter."""
-        return (self.settings.answer_s if self.term else self.settings.heartbeat_s / 2) + self.short_wait()
+        return (self.settings.answer_s if self.term else self.settings.heartbeat_s / 2) + self.random_jitter_s()
 
     def vote_timeout(self) -> float:
         """How long a candidate waits. The time grows with each term that had no leader: a vote takes two syncs, and
@@ -193,7 +195,7 @@ class Voter:
         voters = self.log.voters
         return sum(voter in granted for voter in voters) * 2 > len(voters)
 
-    def wins(self, granted: set[VoterId], blank: set[VoterId]) -> bool:
+    def wins_election(self, granted: set[VoterId], blank: set[VoterId]) -> bool:
         """Whether the votes ``granted`` elect this voter; ``blank`` are those that came from blank voters."""
         if self.is_majority(granted - blank):
             return True
@@ -201,15 +203,15 @@ class Voter:
         is_new = self.log.end == 0 and len(everybody) == len(self.log.voters)
         return self.is_majority(granted) and (is_new or granted.issuperset(everybody))
 
-    def own_vote(self) -> set[VoterId]:
-        """This voter as a set if it is blank, otherwise the empty set: its own part of ``blank`` in ``wins``."""
+    def own_blank_vote(self) -> set[VoterId]:
+        """This voter as a set if it is blank, otherwise the empty set: its own part of ``blank`` in ``wins_election``."""
         return {self.me} if self.blank else set()
 
-    def follow(self, term: int, leader: VoterId | None, now: float, *, heard: bool = False) -> Follower:
+    def become_follower(self, term: int, leader: VoterId | None, now: float, *, heard: bool = False) -> Follower:
         """Become a follower in this term; a new term has no vote yet. ``step`` makes a change of term durable."""
         if term > self.term:
             self.term, self.voted_for = term, None
-        role = Follower(leader, now if heard else LONG_AGO, now + self.election_timeout() + self.slack(now))
+        role = Follower(leader, now if heard else LONG_AGO, now + self.election_timeout() + self.timeout_slack_s(now))
         if isinstance(self.role, Follower):
             role.heard = max(role.heard, self.role.heard)
             role.incoming = self.role.incoming

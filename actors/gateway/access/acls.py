@@ -12,11 +12,11 @@ from ... import messages as m
 from ...metadata.security import Acl, AclChanged, SecurityRecord
 from ...rules.authorizer import AclFilter
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import in_order, paced
+from ..core.pace import iter_yielding, sort_in_steps
 from ..port.connection import Exchange
 from . import cluster_refusals
-from .changes import SHOWN_MAX, alter_each, check_count, check_name, commit, log_change
-from .guards import failed
+from .changes import SHOWN_MAX, check_count, check_name, commit_item_changes, commit_security_change, log_change
+from .guards import error_result
 
 
 def _check_enabled(cluster: ClusterView) -> None:
@@ -25,7 +25,7 @@ def _check_enabled(cluster: ClusterView) -> None:
         raise SecurityDisabledError("this broker has no authorizer: set acls.enabled on every node")
 
 
-def _words(acl: Acl | AclFilter) -> set[str]:
+def _validate_enum_names(acl: Acl | AclFilter) -> set[str]:
     """The names of the four numbers. Raises InvalidRequestError for an unknown number."""
     try:
         pattern = ResourceType(acl.resource_type), PatternType(acl.pattern_type)
@@ -34,21 +34,21 @@ def _words(acl: Acl | AclFilter) -> set[str]:
         raise InvalidRequestError(str(error)) from None
 
 
-def _filter(asked: apis.DescribeAclsRequest | apis.DeleteAclsFilter) -> AclFilter:
+def _parse_acl_filter(asked: apis.DescribeAclsRequest | apis.DeleteAclsFilter) -> AclFilter:
     pattern = asked.resource_type_filter, asked.pattern_type_filter, asked.resource_name_filter
     found = AclFilter(*pattern, asked.principal_filter, asked.host_filter, asked.operation, asked.permission_type)
-    _words(found)
+    _validate_enum_names(found)
     return found
 
 
-def _read_acl(asked: apis.AclCreation) -> Acl:
+def _parse_acl(asked: apis.AclCreation) -> Acl:
     pattern = asked.resource_type, asked.resource_pattern_type, asked.resource_name
     return Acl(*pattern, asked.principal, asked.host, asked.operation, asked.permission_type)
 
 
-def _creation(asked: apis.AclCreation) -> list[SecurityRecord]:
-    acl = _read_acl(asked)
-    if _words(acl) & {"ANY", "MATCH"}:
+def _acl_creation_records(asked: apis.AclCreation) -> list[SecurityRecord]:
+    acl = _parse_acl(asked)
+    if _validate_enum_names(acl) & {"ANY", "MATCH"}:
         raise InvalidRequestError("ANY and MATCH are for filters; an ACL cannot have them")
     check_name("the resource's name", acl.name)
     check_name("the principal", acl.principal)
@@ -66,15 +66,20 @@ async def describe_acls(
     """Handler of DescribeAcls."""
     try:
         _check_enabled(cluster)
-        found = await in_order(
-            [acl async for some in paced(_filter(request).scan(cluster.image.security)) for acl in some]
+        found = await sort_in_steps(
+            [
+                acl
+                async for some in iter_yielding(_parse_acl_filter(request).scan_matching_acls(cluster.image.security))
+                for acl in some
+            ]
         )
     except KafkaError as error:
-        return failed(apis.DescribeAclsResponse, error)
+        return error_result(apis.DescribeAclsResponse, error)
     response = apis.DescribeAclsResponse(error_message=None)
-    async for (kind, pattern_type, name), acls in paced(groupby(found, key=lambda acl: acl.pattern)):
+    async for (kind, pattern_type, name), acls in iter_yielding(groupby(found, key=lambda acl: acl.pattern)):
         rows = [
-            apis.AclDescription(acl.principal, acl.host, acl.operation, acl.permission) async for acl in paced(acls)
+            apis.AclDescription(acl.principal, acl.host, acl.operation, acl.permission)
+            async for acl in iter_yielding(acls)
         ]
         response.resources.append(apis.DescribeAclsResource(kind, name, pattern_type, rows))
     return response
@@ -87,13 +92,13 @@ async def create_acls(
     try:
         _check_enabled(cluster)
     except KafkaError as error:
-        return cluster_refusals.create_acls(request, error)
-    results = await alter_each(cluster, request.creations, _creation)
+        return cluster_refusals.refuse_create_acls(request, error)
+    results = await commit_item_changes(cluster, request.creations, _acl_creation_records)
     response = apis.CreateAclsResponse()
-    async for asked, (code, message) in paced(zip(request.creations, results, strict=True)):
+    async for asked, (code, message) in iter_yielding(zip(request.creations, results, strict=True)):
         result = apis.AclCreationResult(code, message)
         if not code:
-            acl = _read_acl(asked)
+            acl = _parse_acl(asked)
             log_change(exchange, f"created the ACL: {_format_acl(acl)}")
             if request.include_warnings:
                 result.warning = _explain_no_effect(cluster, acl)
@@ -121,7 +126,7 @@ def _format_acl(acl: Acl) -> str:
     )
 
 
-def _deleted(acl: Acl) -> apis.DeleteAclsMatchingAcl:
+def _deleted_acl_result(acl: Acl) -> apis.DeleteAclsMatchingAcl:
     pattern = acl.resource_type, acl.name, acl.pattern_type
     return apis.DeleteAclsMatchingAcl(0, None, *pattern, acl.principal, acl.host, acl.operation, acl.permission)
 
@@ -133,17 +138,19 @@ async def delete_acls(
     try:
         _check_enabled(cluster)
         check_count(request.filters)
-        reply = await commit(
+        reply = await commit_security_change(
             cluster,
-            m.DeleteAcls(filters=[_filter(acl_filter) async for acl_filter in paced(request.filters)]),
+            m.DeleteAcls(
+                filters=[_parse_acl_filter(acl_filter) async for acl_filter in iter_yielding(request.filters)]
+            ),
             m.AclsDeleted,
         )
     except KafkaError as error:
-        return cluster_refusals.delete_acls(request, error)
-    async for acl in paced(chain.from_iterable(reply.deleted)):
+        return cluster_refusals.refuse_delete_acls(request, error)
+    async for acl in iter_yielding(chain.from_iterable(reply.deleted)):
         log_change(exchange, f"deleted the ACL: {_format_acl(acl)}")
     results = [
-        apis.DeleteAclsFilterResult(0, None, [_deleted(acl) async for acl in paced(acls)])
-        async for acls in paced(reply.deleted)
+        apis.DeleteAclsFilterResult(0, None, [_deleted_acl_result(acl) async for acl in iter_yielding(acls)])
+        async for acls in iter_yielding(reply.deleted)
     ]
     return apis.DeleteAclsResponse(filter_results=results)

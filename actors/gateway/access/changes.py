@@ -9,11 +9,11 @@ from typing import TypeVar
 from logeion.wire.errors import InvalidRequestError, KafkaError, PolicyViolationError
 
 from ... import messages as m
-from ...metadata.features import check_security
+from ...metadata.features import check_security_supported
 from ...metadata.security import SecurityRecord
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import paced
-from ..core.requests import Deadline, ask_applied, error_text
+from ..core.pace import iter_yielding
+from ..core.requests import Deadline, commit_and_wait_applied, error_text
 from ..port.connection import Exchange
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -49,14 +49,14 @@ def log_change(exchange: Exchange, change: str) -> None:
     log.info("%r at %s has %s", connection.principal, connection.peer[0], change)
 
 
-async def commit(cluster: ClusterView, message: m.Message, expected: type[Reply]) -> Reply:
+async def commit_security_change(cluster: ClusterView, message: m.Message, expected: type[Reply]) -> Reply:
     """The Controller's answer, once this gateway obeys the change. Raises KafkaError."""
     # The Controller of an older release could not even read the message.
-    check_security(cluster.image)
-    return await ask_applied(cluster, message, expected, Deadline(TIMEOUT_S))
+    check_security_supported(cluster.image)
+    return await commit_and_wait_applied(cluster, message, expected, Deadline(TIMEOUT_S))
 
 
-async def alter_each(
+async def commit_item_changes(
     cluster: ClusterView,
     items: Sequence[Item],
     records: Callable[[Item], list[SecurityRecord]],
@@ -68,16 +68,18 @@ async def alter_each(
     changes: dict[int, list[SecurityRecord]] = {}
     try:
         check_count(items)
-        async for at, item in paced(enumerate(items)):
+        async for at, item in iter_yielding(enumerate(items)):
             try:
                 changes[at] = records(item)
             except KafkaError as error:
                 results[at] = error.code, error_text(error)
         if changes and not validate_only:
-            reply = await commit(cluster, m.AlterSecurity(changes=[*changes.values()]), m.SecurityAltered)
-            async for at, (code, reason) in paced(zip(changes, reply.results, strict=True)):
+            reply = await commit_security_change(
+                cluster, m.AlterSecurity(changes=[*changes.values()]), m.SecurityAltered
+            )
+            async for at, (code, reason) in iter_yielding(zip(changes, reply.results, strict=True)):
                 results[at] = code, error_text(reason)
     except KafkaError as error:
         failure = error.code, error_text(error)
-        return [result if result[0] else failure async for result in paced(results)]
+        return [result if result[0] else failure async for result in iter_yielding(results)]
     return results

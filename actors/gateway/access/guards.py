@@ -12,7 +12,7 @@ from logeion.wire.errors import KafkaError
 
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import CLUSTER, GROUP, TRANSACTIONAL_ID, Permissions
-from ..core.pace import paced
+from ..core.pace import iter_yielding
 from ..core.requests import error_text
 
 S = TypeVar("S", bound=Struct)
@@ -36,7 +36,7 @@ ItemCheck = Callable[[Call, Any], KafkaError | None]
 Refusal = Callable[[Any, KafkaError], Any]
 
 
-def failed(kind: type[S], error: KafkaError, **fields: Any) -> S:
+def error_result(kind: type[S], error: KafkaError, **fields: Any) -> S:
     """A response or a result with the error's code, and with its text where the class has room for a text."""
     fields["error_code"] = error.code
     if "error_message" in kind.__struct_fields__:
@@ -44,30 +44,34 @@ def failed(kind: type[S], error: KafkaError, **fields: Any) -> S:
     return kind(**fields)
 
 
-async def failed_partitions(kind: type[S], error: KafkaError, partitions: Iterable[Any], **fields: Any) -> list[S]:
-    """``failed`` for each partition, which is a ``partition_index`` or has one."""
+async def partition_error_results(
+    kind: type[S], error: KafkaError, partitions: Iterable[Any], **fields: Any
+) -> list[S]:
+    """``error_result`` for each partition, which is a ``partition_index`` or has one."""
     indexes = (partition if isinstance(partition, int) else partition.partition_index for partition in partitions)
-    return [failed(kind, error, partition_index=index, **fields) async for index in paced(indexes)]
+    return [error_result(kind, error, partition_index=index, **fields) async for index in iter_yielding(indexes)]
 
 
-def on_cluster(operation: Operation) -> Check:
+def cluster_acl_check(operation: Operation) -> Check:
     """The check of a right on the cluster."""
-    return lambda call: call.rights.denial(operation, CLUSTER)
+    return lambda call: call.rights.authorization_error(operation, CLUSTER)
 
 
-def on_group(operation: Operation) -> Check:
+def group_acl_check(operation: Operation) -> Check:
     """The check of a right on the request's group."""
-    return lambda call: call.rights.denial(operation, GROUP, call.request.group_id)
+    return lambda call: call.rights.authorization_error(operation, GROUP, call.request.group_id)
 
 
-def on_transactional_id(operation: Operation) -> Check:
+def transactional_id_acl_check(operation: Operation) -> Check:
     """The check of a right on the request's transactional id."""
-    return lambda call: call.rights.denial(operation, TRANSACTIONAL_ID, call.request.transactional_id)
+    return lambda call: call.rights.authorization_error(operation, TRANSACTIONAL_ID, call.request.transactional_id)
 
 
-def named(operation: Operation, kind: ResourceType) -> ItemCheck:
+def named_item_acl_check(operation: Operation, kind: ResourceType) -> ItemCheck:
     """The check of a right on an item, which is a name or has one."""
-    return lambda call, item: call.rights.denial(operation, kind, item if isinstance(item, str) else item.name)
+    return lambda call, item: call.rights.authorization_error(
+        operation, kind, item if isinstance(item, str) else item.name
+    )
 
 
 async def open_to_all(call: Call) -> Any:
@@ -75,40 +79,40 @@ async def open_to_all(call: Call) -> Any:
     return await call.handle()
 
 
-async def in_handler(call: Call) -> Any:
+async def authorized_by_handler(call: Call) -> Any:
     """The rule of an API whose handler checks the connection's ``rights`` itself. A mark that is never called."""
 
 
-async def _refused(refusal: Refusal, asked: Any, error: KafkaError) -> Any:
+async def _build_refusal(refusal: Refusal, asked: Any, error: KafkaError) -> Any:
     result = refusal(asked, error)
     return result if isinstance(result, Struct) else await result
 
 
-def whole(*checks: Check, refusal: Refusal | None = None, then: Rule = open_to_all) -> Rule:
+def whole_request_rule(*checks: Check, refusal: Refusal | None = None, then: Rule = open_to_all) -> Rule:
     """A rule that refuses the whole request at the first check that fails; by default with only an error code."""
 
-    async def rule(call: Call) -> Any:
+    async def authorize_request(call: Call) -> Any:
         for check in checks:
             if error := check(call):
                 if refusal is None:
-                    return failed(APIS[call.header.api_key].response, error)
-                return await _refused(refusal, call.request, error)
+                    return error_result(APIS[call.header.api_key].response, error)
+                return await _build_refusal(refusal, call.request, error)
         return await then(call)
 
-    return rule
+    return authorize_request
 
 
-def each(items: str, check: ItemCheck, results: str, refusal: Refusal, then: Rule = open_to_all) -> Rule:
+def per_item_rule(items: str, check: ItemCheck, results: str, refusal: Refusal, then: Rule = open_to_all) -> Rule:
     """A rule that takes refused items out of the request's list ``items``, and adds them to the response's ``results``.
 
     The handler does not run if all items are refused.
     """
 
-    async def rule(call: Call) -> Any:
+    async def authorize_items(call: Call) -> Any:
         kept, refused = [], []
-        async for item in paced(getattr(call.request, items)):
+        async for item in iter_yielding(getattr(call.request, items)):
             if error := check(call, item):
-                refused.append(await _refused(refusal, item, error))
+                refused.append(await _build_refusal(refusal, item, error))
             else:
                 kept.append(item)
         setattr(call.request, items, kept)
@@ -116,4 +120,4 @@ def each(items: str, check: ItemCheck, results: str, refusal: Refusal, then: Rul
         getattr(response, results).extend(refused)
         return response
 
-    return rule
+    return authorize_items

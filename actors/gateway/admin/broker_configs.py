@@ -14,10 +14,10 @@ import msgspec
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 
 from ...metadata.image import MetadataImage
-from ...metadata.safety import described
+from ...metadata.safety import format_settings
 from ...rules.topic_names import REPLICAS
 from ...runtime.cluster.cluster_view import ClusterView
-from ...settings.addresses import advertised, show_address
+from ...settings.addresses import advertised_host_port, format_address
 from ...settings.config import Config
 from ...settings.group_settings import group_defaults, group_ranges
 from ...settings.resources import BROKER_CONFIGS, GROUP_CONFIGS
@@ -35,7 +35,7 @@ def broker_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
     """All rows, by name. ``local`` is the address that the client connected to; by default it is the advertised one."""
     mine = cluster.image.brokers.get(cluster.node)
     url = cluster.config.registry_url(own_endpoint(cluster, local).host)
-    epoch, safety = str(mine.broker_epoch if mine else -1), described(cluster.image.safety)
+    epoch, safety = str(mine.broker_epoch if mine else -1), format_settings(cluster.image.safety)
     facts = [
         (ADMIN_LISTENER, "string", mine.admin if mine else "", "where this node's admin HTTP listens, host:port"),
         (REGISTRY_URL, "string", url, "the address of this node's schema registry; empty while the registry is off"),
@@ -46,22 +46,22 @@ def broker_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
         Row(name, [Layer(name, value, ConfigSource.STATIC_BROKER)], TYPES[kind], doc, True)
         for name, kind, value, doc in facts
     ]
-    rows += _own(cluster.config)
-    rows += _kafkas(cluster, local)
-    rows += _changeable(cluster)
+    rows += _logeion_config_rows(cluster.config)
+    rows += _kafka_config_rows(cluster, local)
+    rows += _dynamic_config_rows(cluster)
     return sorted(rows, key=lambda row: row.name)
 
 
-def brokers_rows(image: MetadataImage) -> list[Row]:
+def cluster_default_rows(image: MetadataImage) -> list[Row]:
     """Only the settings that were set for all brokers while they ran."""
     return [
-        Row(key, [Layer(key, known.show(value), ConfigSource.BROKERS)], TYPES[known.type], known.doc)
+        Row(key, [Layer(key, known.format_value(value), ConfigSource.BROKERS)], TYPES[known.type], known.doc)
         for key, value in sorted(image.configs_of("broker", "").items())
         if (known := BROKER_CONFIGS.get(key)) is not None
     ]
 
 
-def _changeable(cluster: ClusterView) -> list[Row]:
+def _dynamic_config_rows(cluster: ClusterView) -> list[Row]:
     """The settings that can be set while brokers run, with the values that they fall back on."""
     image, limits = cluster.image, cluster.config.limits
     own = {"max.connections": limits.connections, "max.connections.per.ip": limits.connections_per_address}
@@ -77,27 +77,27 @@ def _changeable(cluster: ClusterView) -> list[Row]:
     return rows
 
 
-def _own(config: Config) -> list[Row]:
+def _logeion_config_rows(config: Config) -> list[Row]:
     """Every setting as ``logeion.<section>.<key>``."""
     rows = []
     defaults = msgspec.to_builtins(Config())
     for section, settings in msgspec.to_builtins(config).items():
         for key, value in settings.items():
             default = defaults[section][key]
-            layers = [Layer(f"logeion.{section}.{key}", _text(default), ConfigSource.DEFAULT)]
+            layers = [Layer(f"logeion.{section}.{key}", _format_value(default), ConfigSource.DEFAULT)]
             if value != default:
-                layers.insert(0, Layer(f"logeion.{section}.{key}", _text(value), ConfigSource.STATIC_BROKER))
+                layers.insert(0, Layer(f"logeion.{section}.{key}", _format_value(value), ConfigSource.STATIC_BROKER))
             doc = f"[{section}] {key} in the node's file, LOGEION_{section.upper()}__{key.upper()} in its environment"
-            rows.append(Row(layers[0].name, layers, _type(default), doc, True))
+            rows.append(Row(layers[0].name, layers, _config_type_code(default), doc, True))
     return rows
 
 
-def _kafkas(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
+def _kafka_config_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
     """Kafka's settings that have an equivalent here: name, type, value, Kafka's default and description."""
     config = cluster.config
     groups, controller, replica, limits = config.groups, config.controller, config.replica, config.limits
     own = own_endpoint(cluster, local)
-    listeners, used = config.listeners.all(), config.listeners.at(local[1])
+    listeners, used = config.listeners.all(), config.listeners.listener_at_port(local[1])
     # The factor that a setting of 0 stands for at present: programs may read it here and create topics with it.
     automatic = min(REPLICAS, max(1, len(cluster.image.brokers)))
     settings: list[tuple[str, str, object, object, str]] = [
@@ -117,7 +117,7 @@ def _kafkas(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
             "advertised.listeners",
             "list",
             [
-                f"{listener.label}://{show_address(own.host, own.port) if listener is used else advertised(listener)}"
+                f"{listener.label}://{format_address(own.host, own.port) if listener is used else advertised_host_port(listener)}"
                 for listener in listeners
             ],
             None,
@@ -284,11 +284,11 @@ def _kafkas(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
     rows = []
     for name, kind, value, default, doc in settings:
         source = ConfigSource.DEFAULT if value == default else ConfigSource.STATIC_BROKER
-        rows.append(Row(name, [Layer(name, _text(value), source)], TYPES[kind], doc, True))
+        rows.append(Row(name, [Layer(name, _format_value(value), source)], TYPES[kind], doc, True))
     return rows
 
 
-def _text(value: object) -> str | None:
+def _format_value(value: object) -> str | None:
     """A value as Kafka writes it."""
     if value is None or isinstance(value, str):
         return value
@@ -303,7 +303,7 @@ def _text(value: object) -> str | None:
     return str(value)
 
 
-def _type(value: object) -> int:
+def _config_type_code(value: object) -> int:
     if isinstance(value, bool):
         return TYPES["boolean"]
     if isinstance(value, int):

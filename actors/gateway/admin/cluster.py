@@ -10,12 +10,12 @@ from ... import messages as m
 from ...lanes.lane import LaneError
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import CLUSTER, NOT_ASKED
-from ..core.brokers import controller_among, endpoints
-from ..core.lane_errors import checked
-from ..core.pace import in_order, paced
-from ..core.requests import Deadline, each, error_text
+from ..core.brokers import advertised_controller_id, broker_endpoints
+from ..core.lane_errors import check_reply_type
+from ..core.pace import iter_yielding, sort_in_steps
+from ..core.requests import Deadline, error_text, map_concurrently
 from ..port.connection import Exchange
-from ..records.leader_requests import ask_partition
+from ..records.leader_requests import call_partition_leader
 from ..records.partitions import Partitions
 
 BROKERS, CONTROLLERS = 1, 2
@@ -49,14 +49,14 @@ async def describe_cluster(
             rack=endpoint.rack,
             is_fenced=endpoint.node in fenced,
         )
-        for endpoint in endpoints(cluster, exchange.connection.local, fenced=request.include_fenced_brokers)
+        for endpoint in broker_endpoints(cluster, exchange.connection.local, fenced=request.include_fenced_brokers)
     ]
     return apis.DescribeClusterResponse(
         cluster_id=cluster.image.cluster_id,
-        controller_id=controller_among(cluster, endpoints(cluster, exchange.connection.local)),
+        controller_id=advertised_controller_id(cluster, broker_endpoints(cluster, exchange.connection.local)),
         brokers=brokers,
         cluster_authorized_operations=(
-            rights.operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
+            rights.authorized_operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
         ),
     )
 
@@ -71,37 +71,38 @@ async def describe_log_dirs(
     image = cluster.image
     wanted: list[tuple[str, str, int]] = []
     if request.topics is None:
-        names = {topic.name: list(topic.partitions) async for topic in paced(list(image.topics.values()))}
+        names = {topic.name: list(topic.partitions) async for topic in iter_yielding(list(image.topics.values()))}
     else:
         names = {}
-        async for asked in paced(request.topics):
+        async for asked in iter_yielding(request.topics):
             names.setdefault(asked.topic, []).extend(asked.partitions)
-    async for name in paced(await in_order(names)):
+    async for name in iter_yielding(await sort_in_steps(names)):
         topic = image.topic(name)
         if topic is not None:
             wanted += [
                 (name, topic.topic_id, partition)
-                async for partition in paced(sorted(set(names[name]) & topic.partitions.keys()))
+                async for partition in iter_yielding(sorted(set(names[name]) & topic.partitions.keys()))
                 if cluster.node in topic.partitions[partition].replicas
             ]
     deadline = Deadline(TIMEOUT_S)
 
-    async def describe(which: tuple[str, str, int]) -> m.LogDescribed | None:
+    async def describe_replica(which: tuple[str, str, int]) -> m.LogDescribed | None:
         _, topic_id, partition = which
         try:
-            if cluster.leader_code(topic_id, partition):
-                return checked(
-                    await cluster.ask_replica(topic_id, partition, m.DescribeLog(), deadline.left), m.LogDescribed
+            if cluster.leader_error_code(topic_id, partition):
+                return check_reply_type(
+                    await cluster.call_replica(topic_id, partition, m.DescribeLog(), deadline.remaining_s),
+                    m.LogDescribed,
                 )
-            return await ask_partition(
+            return await call_partition_leader(
                 partitions, topic_id, partition, lambda _: m.DescribeLog(), m.LogDescribed, deadline
             )
         except (errors.KafkaError, LaneError, OSError):
             return None
 
-    figures = await each(wanted, describe)
+    figures = await map_concurrently(wanted, describe_replica)
     topics: dict[str, apis.DescribeLogDirsTopic] = {}
-    async for (name, _, partition), figure in paced(zip(wanted, figures, strict=True)):
+    async for (name, _, partition), figure in iter_yielding(zip(wanted, figures, strict=True)):
         if figure is not None:
             entry = topics.setdefault(name, apis.DescribeLogDirsTopic(name=name, partitions=[]))
             lag = max(0, figure.high_watermark - figure.end)
@@ -114,7 +115,7 @@ async def describe_log_dirs(
         topics=list(topics.values()),
         total_bytes=disk.f_blocks * disk.f_frsize,
         usable_bytes=disk.f_bavail * disk.f_frsize,
-        is_cordoned=image.cordoned(cluster.node),
+        is_cordoned=image.is_cordoned(cluster.node),
     )
     return apis.DescribeLogDirsResponse(results=[result])
 
@@ -124,10 +125,10 @@ async def alter_replica_log_dirs(
 ) -> apis.AlterReplicaLogDirsResponse:
     """Handler of AlterReplicaLogDirs (KIP-113). A node has one data directory, so no replica can move to another."""
     codes: dict[str, dict[int, int]] = {}
-    async for wanted in paced(request.dirs):
-        async for topic in paced(wanted.topics):
-            async for partition in paced(topic.partitions):
-                code = _placing_code(cluster, wanted.path, topic.name, partition)
+    async for wanted in iter_yielding(request.dirs):
+        async for topic in iter_yielding(wanted.topics):
+            async for partition in iter_yielding(topic.partitions):
+                code = _log_dir_error_code(cluster, wanted.path, topic.name, partition)
                 codes.setdefault(topic.name, {})[partition] = code
     return apis.AlterReplicaLogDirsResponse(
         results=[
@@ -135,15 +136,15 @@ async def alter_replica_log_dirs(
                 topic_name=name,
                 partitions=[
                     apis.AlterReplicaLogDirPartitionResult(partition_index=partition, error_code=code)
-                    async for partition, code in paced(partitions.items())
+                    async for partition, code in iter_yielding(partitions.items())
                 ],
             )
-            async for name, partitions in paced(codes.items())
+            async for name, partitions in iter_yielding(codes.items())
         ]
     )
 
 
-def _placing_code(cluster: ClusterView, path: str, name: str, partition: int) -> int:
+def _log_dir_error_code(cluster: ClusterView, path: str, name: str, partition: int) -> int:
     """The error code if this node has no replica of the partition in this directory; 0 if it has."""
     if path != str(cluster.data_dir):
         return errors.LogDirNotFoundError.code

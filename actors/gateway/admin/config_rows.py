@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from logeion.log.config import RARE_CONFIGS, TOPIC_CONFIGS, TopicConfig
 
 from ...settings.group_settings import group_defaults
-from ...settings.log_levels import effective
+from ...settings.log_levels import effective_levels
 from ...settings.resources import CLIENT_METRICS, CLIENT_METRICS_CONFIGS, GROUP, GROUP_CONFIGS, LOGGER, LOGGER_CONFIGS
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ def broker_layers(image: MetadataImage, name: str, known: TopicConfig) -> list[L
     for source, broker in ((ConfigSource.BROKERS, ""), (ConfigSource.BROKER, str(image.node))):
         values = image.configs_of("broker", broker)
         if name in values:
-            layers.insert(0, Layer(name, known.show(values[name]), source))
+            layers.insert(0, Layer(name, known.format_value(values[name]), source))
     return layers
 
 
@@ -74,7 +74,7 @@ def topic_rows(image: MetadataImage, overrides: Mapping[str, str | None]) -> lis
             continue  # these rows would make every topic's description a quarter longer
         layers = default_layers(image, key) if known.broker or key in image.defaults else []
         if own is not None:
-            layers.insert(0, Layer(key, known.show(own), ConfigSource.TOPIC))
+            layers.insert(0, Layer(key, known.format_value(own), ConfigSource.TOPIC))
         # Logeion's own keys are shown as read-only, though they can be set: tools that copy topics to Kafka skip those.
         ours = key.startswith("logeion.")
         rows.append(
@@ -89,7 +89,7 @@ def default_layers(image: MetadataImage, key: str) -> list[Layer]:
     name = known.broker or key
     layers = broker_layers(image, name, known)
     if key in image.own_defaults:
-        layers.insert(-1, Layer(name, known.show(image.own_defaults[key]), ConfigSource.STATIC_BROKER))
+        layers.insert(-1, Layer(name, known.format_value(image.own_defaults[key]), ConfigSource.STATIC_BROKER))
     if key in image.safety and image.safety[key].value != layers[0].value:
         layers.insert(0, Layer(name, image.safety[key].value, ConfigSource.BROKERS))
     return layers
@@ -105,7 +105,7 @@ def group_rows(image: MetadataImage, name: str, settings: GroupsSection) -> list
         source = ConfigSource.DEFAULT if default == known.default else ConfigSource.STATIC_BROKER
         layers = [Layer(f"group.{key}", default, source)]
         if key in own:
-            layers.insert(0, Layer(key, known.show(own[key]), ConfigSource.GROUP))
+            layers.insert(0, Layer(key, known.format_value(own[key]), ConfigSource.GROUP))
         rows.append(Row(key, layers, TYPES[known.type], known.doc))
     return rows
 
@@ -117,7 +117,7 @@ def client_metrics_rows(image: MetadataImage, name: str) -> list[Row]:
         Row(
             key,
             [
-                Layer(key, known.show(own[key]), ConfigSource.CLIENT_METRICS)
+                Layer(key, known.format_value(own[key]), ConfigSource.CLIENT_METRICS)
                 if key in own
                 else Layer("", known.default, ConfigSource.DEFAULT)
             ],
@@ -130,7 +130,7 @@ def client_metrics_rows(image: MetadataImage, name: str) -> list[Row]:
 
 def logger_rows(image: MetadataImage, configured: str) -> list[Row]:
     """The log level of each part of this broker; ``configured`` is the node's setting log.level."""
-    levels = effective(configured, image.configs_of(LOGGER, str(image.node)))
+    levels = effective_levels(configured, image.configs_of(LOGGER, str(image.node)))
     return [
         Row(name, [Layer("", level, ConfigSource.LOGGER)], 0, LOGGER_CONFIGS[name].doc)
         for name, level in levels.items()
@@ -141,5 +141,6 @@ def loss_rows(image: MetadataImage) -> list[Row]:
     """The unacknowledged losses of the cluster."""
     doc = "delete this key to acknowledge the loss"
     return [
-        Row(key, [Layer(key, text, ConfigSource.BROKERS)], TYPES["string"], doc) for key, text in image.losses.items()
+        Row(key, [Layer(key, text, ConfigSource.BROKERS)], TYPES["string"], doc)
+        for key, text in image.unacknowledged_losses.items()
     ]

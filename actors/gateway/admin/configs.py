@@ -20,10 +20,10 @@ from ...metadata.image import Topic
 from ...rules.topic_names import check_name
 from ...runtime.cluster.cluster_view import ClusterView
 from ...settings import resources
-from ..core.pace import counted, paced
-from ..core.requests import Deadline, ask_applied, check_count, error_text, most_named
+from ..core.pace import count_in_steps, iter_yielding
+from ..core.requests import Deadline, check_count, commit_and_wait_applied, error_text, max_items_per_request
 from ..port.connection import Connection, Exchange
-from .broker_configs import broker_rows, brokers_rows
+from .broker_configs import broker_rows, cluster_default_rows
 from .config_rows import VALUE_MAX, Row, client_metrics_rows, group_rows, logger_rows, loss_rows, topic_rows
 
 AlterRequest = apis.AlterConfigsRequest | apis.IncrementalAlterConfigsRequest
@@ -46,13 +46,15 @@ OPERATIONS = {SET: "set", DELETE: "delete", 2: "append", 3: "subtract"}
 TIMEOUT_S = 15.0
 
 
-def _rows(cluster: ClusterView, connection: Connection, resource: apis.DescribeConfigsResource) -> list[Row]:
+def _resource_config_rows(
+    cluster: ClusterView, connection: Connection, resource: apis.DescribeConfigsResource
+) -> list[Row]:
     image, name = cluster.image, resource.resource_name
     match resource.resource_type:
         case 2:
-            return topic_rows(image, image.configs_of(resources.TOPIC, _topic(cluster, name).name))
+            return topic_rows(image, image.configs_of(resources.TOPIC, _require_topic(cluster, name).name))
         case 4 if not name:
-            return brokers_rows(image)
+            return cluster_default_rows(image)
         case 4 if name == resources.LOSSES:
             return loss_rows(image)
         case 4:
@@ -67,14 +69,14 @@ def _rows(cluster: ClusterView, connection: Connection, resource: apis.DescribeC
             return client_metrics_rows(image, name)
         case 32:
             return group_rows(image, name, cluster.config.groups)
-    raise _unserved(resource.resource_type)
+    raise _unsupported_resource_error(resource.resource_type)
 
 
-def _unserved(kind: int) -> errors.KafkaError:
+def _unsupported_resource_error(kind: int) -> errors.KafkaError:
     return errors.InvalidRequestError(f"resources of the kind number {kind} have no configuration")
 
 
-def _topic(cluster: ClusterView, name: str) -> Topic:
+def _require_topic(cluster: ClusterView, name: str) -> Topic:
     check_name(name)
     topic = cluster.image.topic(name)
     if topic is None:
@@ -89,7 +91,7 @@ def _check_broker(cluster: ClusterView, name: str) -> None:
         raise errors.InvalidRequestError(f"ask broker {name} itself: this is broker {cluster.node}")
 
 
-def _result(row: Row, synonyms: bool, documentation: bool) -> apis.DescribeConfigsResourceResult:
+def _row_to_result(row: Row, synonyms: bool, documentation: bool) -> apis.DescribeConfigsResourceResult:
     return apis.DescribeConfigsResourceResult(
         name=row.name,
         value=row.layers[0].value,
@@ -113,23 +115,25 @@ async def describe_configs(
     """Handler of DescribeConfigs: the named keys of each resource, or all keys (null or an empty list)."""
     known: dict[tuple[object, ...], apis.DescribeConfigsResourceResult] = {}
 
-    def shared(row: Row) -> apis.DescribeConfigsResourceResult:
+    def cached_row_result(row: Row) -> apis.DescribeConfigsResourceResult:
         # Most rows are the same for all topics. A million objects would hold up the garbage collector.
         key = (row.name, row.type, row.doc, row.read_only, *row.layers)
         if key not in known:
-            known[key] = _result(row, request.include_synonyms, request.include_documentation)
+            known[key] = _row_to_result(row, request.include_synonyms, request.include_documentation)
         return known[key]
 
     results = []
-    async for resource in paced(request.resources):
+    async for resource in iter_yielding(request.resources):
         result = apis.DescribeConfigsResult(
             error_message=None, resource_type=resource.resource_type, resource_name=resource.resource_name
         )
         try:
-            check_count(cluster, len(request.resources), "resources", most_named(cluster.config))
-            keys = {key async for key in paced(resource.configuration_keys or ())}
+            check_count(cluster, len(request.resources), "resources", max_items_per_request(cluster.config))
+            keys = {key async for key in iter_yielding(resource.configuration_keys or ())}
             result.configs = [
-                shared(row) for row in _rows(cluster, exchange.connection, resource) if not keys or row.name in keys
+                cached_row_result(row)
+                for row in _resource_config_rows(cluster, exchange.connection, resource)
+                if not keys or row.name in keys
             ]
         except errors.KafkaError as error:
             result.error_code, result.error_message = error.code, error_text(error)
@@ -137,7 +141,7 @@ async def describe_configs(
     return apis.DescribeConfigsResponse(results=results)
 
 
-def _change(key: str, operation: int, value: str | None) -> m.ConfigChange:
+def _parse_config_change(key: str, operation: int, value: str | None) -> m.ConfigChange:
     """One change for the controller, which checks key and value."""
     if operation not in OPERATIONS:
         raise errors.InvalidRequestError(f"{operation} is not an operation on a configuration")
@@ -150,41 +154,41 @@ def _change(key: str, operation: int, value: str | None) -> m.ConfigChange:
     return m.ConfigChange(key=key, operation=OPERATIONS[operation], value=value)
 
 
-async def _alter(cluster: ClusterView, request: AlterRequest, resource: Any, deadline: Deadline) -> None:
+async def _alter_resource(cluster: ClusterView, request: AlterRequest, resource: Any, deadline: Deadline) -> None:
     """Alter one resource of the request: all of the changes or none. Raises KafkaError."""
     kind, name = resource.resource_type, resource.resource_name
     if kind not in KINDS:
-        raise _unserved(kind)
+        raise _unsupported_resource_error(kind)
     if kind == TOPIC:
         if not name:
             raise errors.InvalidRequestError("the topic's name is empty; set the defaults of all topics on the brokers")
         check_name(name)
     replace = isinstance(request, apis.AlterConfigsRequest)
     changes = []
-    async for config in paced(resource.configs):
+    async for config in iter_yielding(resource.configs):
         operation = (DELETE if config.value is None else SET) if replace else config.config_operation
-        changes.append(_change(config.name, operation, config.value))
+        changes.append(_parse_config_change(config.name, operation, config.value))
     message = m.AlterConfigs(
         resource=KINDS[kind], name=name, changes=changes, validate_only=request.validate_only, replace=replace
     )
-    await ask_applied(cluster, message, m.ConfigsAltered, deadline)
+    await commit_and_wait_applied(cluster, message, m.ConfigsAltered, deadline)
 
 
-async def _alter_all(cluster: ClusterView, request: AlterRequest) -> list[apis.AlterConfigsResourceResponse]:
+async def _alter_all_resources(cluster: ClusterView, request: AlterRequest) -> list[apis.AlterConfigsResourceResponse]:
     """One response for each resource; a resource listed twice is refused, as in Kafka."""
     deadline = Deadline(TIMEOUT_S)
-    count = await counted((resource.resource_type, resource.resource_name) for resource in request.resources)
+    count = await count_in_steps((resource.resource_type, resource.resource_name) for resource in request.resources)
     asked: Sequence[Any] = request.resources
     responses = []
-    async for resource in paced(asked):
+    async for resource in iter_yielding(asked):
         kind, name = resource.resource_type, resource.resource_name
         response = apis.AlterConfigsResourceResponse(error_message=None, resource_type=kind, resource_name=name)
         responses.append(response)
         try:
-            check_count(cluster, len(asked), "resources", most_named(cluster.config))
+            check_count(cluster, len(asked), "resources", max_items_per_request(cluster.config))
             if count[kind, name] > 1:
                 raise errors.InvalidRequestError("this resource is listed more than once in this request")
-            await _alter(cluster, request, resource, deadline)
+            await _alter_resource(cluster, request, resource, deadline)
         except errors.KafkaError as error:
             response.error_code, response.error_message = error.code, error_text(error)
     return responses
@@ -194,14 +198,14 @@ async def alter_configs(
     cluster: ClusterView, exchange: Exchange, request: apis.AlterConfigsRequest
 ) -> apis.AlterConfigsResponse:
     """Handler of AlterConfigs, the old form: named keys are set, all others go back to their defaults."""
-    return apis.AlterConfigsResponse(responses=await _alter_all(cluster, request))
+    return apis.AlterConfigsResponse(responses=await _alter_all_resources(cluster, request))
 
 
 async def incremental_alter_configs(
     cluster: ClusterView, exchange: Exchange, request: apis.IncrementalAlterConfigsRequest
 ) -> apis.IncrementalAlterConfigsResponse:
     """Handler of IncrementalAlterConfigs (KIP-339): set, delete, append and subtract; other keys stay as they are."""
-    return apis.IncrementalAlterConfigsResponse(responses=await _alter_all(cluster, request))
+    return apis.IncrementalAlterConfigsResponse(responses=await _alter_all_resources(cluster, request))
 
 
 async def list_config_resources(
@@ -215,13 +219,13 @@ async def list_config_resources(
     named: dict[int, list[str]] = {TOPIC: sorted(topic.name for topic in image.topics.values())}
     named[BROKER] = named[LOGGER] = [str(node) for node in sorted(image.brokers)]
     for kind in (CLIENT_METRICS, GROUP):
-        named[kind] = sorted(image.configured(KINDS[kind]))
+        named[kind] = sorted(image.configured_resource_names(KINDS[kind]))
     wanted = ([CLIENT_METRICS] if exchange.header.api_version == 0 else request.resource_types) or list(named)
     if not named.keys() >= set(wanted):
         return apis.ListConfigResourcesResponse(error_code=errors.UnsupportedVersionError.code)
     found = [(kind, name) for kind in sorted(set(wanted)) for name in named[kind]]
     return apis.ListConfigResourcesResponse(
         config_resources=[
-            apis.ConfigResource(resource_name=name, resource_type=kind) async for kind, name in paced(found)
+            apis.ConfigResource(resource_name=name, resource_type=kind) async for kind, name in iter_yielding(found)
         ]
     )

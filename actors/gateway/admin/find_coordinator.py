@@ -12,9 +12,9 @@ from logeion.wire import errors
 from logeion.wire.apis import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 
 from ...runtime.cluster.cluster_view import ClusterView
-from ...settings.addresses import show_address
-from ..core.brokers import endpoints
-from ..core.pace import paced
+from ...settings.addresses import format_address
+from ..core.brokers import broker_endpoints
+from ..core.pace import iter_yielding
 from ..core.requests import Deadline, error_text
 from ..groups.routing import Groups
 from ..port.connection import Exchange
@@ -41,28 +41,28 @@ async def find_coordinator(
     """Handler of FindCoordinator."""
     connection, deadline = exchange.connection, Deadline(TIMEOUT_S)
 
-    async def find(key: str) -> Coordinator:
+    async def find_for_key(key: str) -> Coordinator:
         try:
             if request.key_type == GROUP:
-                node = await groups.find(key, deadline)
+                node = await groups.find_coordinator(key, deadline)
             elif request.key_type == TRANSACTION:
                 transactions.check_enabled()
-                node = await transactions.find(key, deadline)
+                node = await transactions.find_coordinator(key, deadline)
             else:
                 raise errors.InvalidRequestError(f"{request.key_type} is not a type of coordinator key")
-            endpoint = next((end for end in endpoints(cluster, connection.local) if end.node == node), None)
+            endpoint = next((end for end in broker_endpoints(cluster, connection.local) if end.node == node), None)
             if endpoint is None:
                 raise errors.CoordinatorNotAvailableError(f"node {node} has no listener {connection.listener.label}")
         except errors.KafkaError as error:
             if isinstance(error, errors.TransactionalIdAuthorizationFailedError):
                 # Logged here, because Java's client shows only the name of the error.
-                log.warning("client %r at %s: %s", connection.client_id, show_address(*connection.peer), error)
+                log.warning("client %r at %s: %s", connection.client_id, format_address(*connection.peer), error)
             return Coordinator(key=key, node_id=-1, port=-1, error_code=error.code, error_message=error_text(error))
         return Coordinator(key=key, node_id=node, host=endpoint.host, port=endpoint.port, error_message=None)
 
     several = exchange.header.api_version >= SEVERAL_SINCE
     keys = request.coordinator_keys if several else [request.key]
-    found = [await find(key) async for key in paced(keys)]
+    found = [await find_for_key(key) async for key in iter_yielding(keys)]
     if several:
         return FindCoordinatorResponse(coordinators=found)
     coordinator = found[0]

@@ -11,8 +11,8 @@ from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import in_order, paced
-from ..core.requests import Deadline, ask_in_pieces, check_count, error_text
+from ..core.pace import iter_yielding, sort_in_steps
+from ..core.requests import Deadline, check_count, commit_in_chunks, error_text
 from ..port.connection import Exchange
 
 PREFERRED, UNCLEAN = 0, 1
@@ -24,36 +24,42 @@ async def elect_leaders(
     """Handler of ElectLeaders (KIP-183, KIP-460). For "all partitions" the results name only those that needed it."""
     asked = {
         (topic.topic, index): None
-        async for topic in paced(request.topic_partitions or ())
-        async for index in paced(topic.partitions)
+        async for topic in iter_yielding(request.topic_partitions or ())
+        async for index in iter_yielding(topic.partitions)
     }
     everything = request.topic_partitions is None
-    deadline = Deadline.of_request(request.timeout_ms)
+    deadline = Deadline.from_request_timeout(request.timeout_ms)
     try:
         if request.election_type not in (PREFERRED, UNCLEAN):
             raise errors.InvalidRequestError(f"{request.election_type} is not a type of election")
         check_count(cluster, len(asked), "partitions")
-        partitions = [m.PartitionToElect(topic=name, partition=index) async for name, index in paced(asked)]
+        partitions = [m.PartitionToElect(topic=name, partition=index) async for name, index in iter_yielding(asked)]
         message = m.ElectLeaders(
             partitions=None if everything else partitions, unclean=request.election_type == UNCLEAN
         )
-        results, again = await _decided(cluster, message, deadline)
+        results, again = await _request_partition_changes(cluster, message, deadline)
     except errors.KafkaError as error:
         results = [
             m.PartitionResult(topic=name, partition=index, code=error.code, reason=str(error))
-            async for name, index in paced(asked)
+            async for name, index in iter_yielding(asked)
         ]
-        return apis.ElectLeadersResponse(error_code=error.code, replica_election_results=await _elected(results))
+        return apis.ElectLeadersResponse(
+            error_code=error.code, replica_election_results=await _election_results_by_topic(results)
+        )
     if again:
-        results = [_forgiven(result, errors.ElectionNotNeededError.code) async for result in paced(results)]
+        results = [
+            _ignore_retry_error(result, errors.ElectionNotNeededError.code) async for result in iter_yielding(results)
+        ]
     if everything:
-        results = [result async for result in paced(results) if result.code != errors.ElectionNotNeededError.code]
-    return apis.ElectLeadersResponse(replica_election_results=await _elected(results))
+        results = [
+            result async for result in iter_yielding(results) if result.code != errors.ElectionNotNeededError.code
+        ]
+    return apis.ElectLeadersResponse(replica_election_results=await _election_results_by_topic(results))
 
 
-async def _elected(results: list[m.PartitionResult]) -> list[apis.ReplicaElectionResult]:
+async def _election_results_by_topic(results: list[m.PartitionResult]) -> list[apis.ReplicaElectionResult]:
     topics: dict[str, apis.ReplicaElectionResult] = {}
-    async for result in paced(results):
+    async for result in iter_yielding(results):
         entry = topics.setdefault(result.topic, apis.ReplicaElectionResult(topic=result.topic, partition_result=[]))
         entry.partition_result.append(
             apis.ElectedPartition(
@@ -67,27 +73,27 @@ async def alter_partition_reassignments(
     cluster: ClusterView, exchange: Exchange, request: apis.AlterPartitionReassignmentsRequest
 ) -> apis.AlterPartitionReassignmentsResponse:
     """Handler of AlterPartitionReassignments (KIP-455): new replicas for partitions; null cancels a reassignment."""
-    deadline = Deadline.of_request(request.timeout_ms)
+    deadline = Deadline.from_request_timeout(request.timeout_ms)
     allow = request.allow_replication_factor_change
     wanted = [
         m.PartitionToReassign(topic=topic.name, partition=partition.partition_index, replicas=partition.replicas)
-        async for topic in paced(request.topics)
-        async for partition in paced(topic.partitions)
+        async for topic in iter_yielding(request.topics)
+        async for partition in iter_yielding(topic.partitions)
     ]
     try:
         check_count(cluster, len(wanted), "partitions")
-        if len({(partition.topic, partition.partition) async for partition in paced(wanted)}) < len(wanted):
+        if len({(partition.topic, partition.partition) async for partition in iter_yielding(wanted)}) < len(wanted):
             raise errors.InvalidRequestError("a partition is listed more than once in this request")
         message = m.ReassignPartitions(partitions=wanted, allow_factor_change=allow)
-        results, again = await _decided(cluster, message, deadline)
+        results, again = await _request_partition_changes(cluster, message, deadline)
     except errors.KafkaError as error:
         return apis.AlterPartitionReassignmentsResponse(
             allow_replication_factor_change=allow, error_code=error.code, error_message=error_text(error)
         )
     responses: dict[str, apis.ReassignableTopicResponse] = {}
-    async for asked, result in paced(zip(wanted, results, strict=True)):
+    async for asked, result in iter_yielding(zip(wanted, results, strict=True)):
         if again and asked.replicas is None:
-            result = _forgiven(result, errors.NoReassignmentInProgressError.code)
+            result = _ignore_retry_error(result, errors.NoReassignmentInProgressError.code)
         entry = responses.setdefault(asked.topic, apis.ReassignableTopicResponse(name=asked.topic, partitions=[]))
         entry.partitions.append(
             apis.ReassignablePartitionResponse(
@@ -105,11 +111,11 @@ async def list_partition_reassignments(
     """Handler of ListPartitionReassignments: only partitions with a reassignment under way."""
     image = cluster.image
     if request.topics is None:
-        asked = {topic.name: list(topic.partitions) async for topic in paced(list(image.topics.values()))}
+        asked = {topic.name: list(topic.partitions) async for topic in iter_yielding(list(image.topics.values()))}
     else:
-        asked = {topic.name: topic.partition_indexes async for topic in paced(request.topics)}
+        asked = {topic.name: topic.partition_indexes async for topic in iter_yielding(request.topics)}
     topics = []
-    async for name in paced(await in_order(asked)):
+    async for name in iter_yielding(await sort_in_steps(asked)):
         found = image.topic(name)
         if found is None:
             continue
@@ -120,7 +126,7 @@ async def list_partition_reassignments(
                 adding_replicas=state.adding,
                 removing_replicas=state.removing,
             )
-            async for index in paced(sorted(set(asked[name]) & found.partitions.keys()))
+            async for index in iter_yielding(sorted(set(asked[name]) & found.partitions.keys()))
             if (state := found.partitions[index]).adding or state.removing
         ]
         if partitions:
@@ -128,14 +134,14 @@ async def list_partition_reassignments(
     return apis.ListPartitionReassignmentsResponse(error_message=None, topics=topics)
 
 
-async def _decided(
+async def _request_partition_changes(
     cluster: ClusterView, message: m.Message, deadline: Deadline
 ) -> tuple[list[m.PartitionResult], bool]:
-    reply, again = await ask_in_pieces(cluster, message, ["partitions"], m.PartitionsDecided, deadline)
+    reply, again = await commit_in_chunks(cluster, message, ["partitions"], m.PartitionsDecided, deadline)
     return reply.results, again
 
 
-def _forgiven(result: m.PartitionResult, code: int) -> m.PartitionResult:
+def _ignore_retry_error(result: m.PartitionResult, code: int) -> m.PartitionResult:
     """The result as a success, if its code only says that the first of two equal requests was carried out."""
     if result.code != code:
         return result

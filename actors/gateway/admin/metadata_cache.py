@@ -28,7 +28,7 @@ class MetadataCache:
         self._frames: dict[Hashable, bytes] = {}
         self._bytes = 0
 
-    def find(self, state: Hashable, asked: Hashable, correlation_id: int) -> list[Buffer] | None:
+    def get(self, state: Hashable, asked: Hashable, correlation_id: int) -> list[Buffer] | None:
         """The cached frame for this request in this state, with the new correlation id; None if there is none."""
         frame = self._frames.get(asked) if state == self._state else None
         if frame is None:
@@ -37,7 +37,7 @@ class MetadataCache:
         _CORRELATION_ID.pack_into(fresh, _CORRELATION_AT, correlation_id)
         return [fresh]
 
-    def keep(self, state: Hashable, asked: Hashable, pieces: list[Buffer]) -> None:
+    def put(self, state: Hashable, asked: Hashable, pieces: list[Buffer]) -> None:
         """Cache a copy of this encoded response, unless it is too large."""
         if sum(map(len, pieces)) > LARGEST:
             return

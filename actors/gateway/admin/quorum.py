@@ -8,10 +8,10 @@ from __future__ import annotations
 from logeion.wire import apis, errors
 
 from ... import messages as m
-from ...metadata.features import ours
+from ...metadata.features import to_logeion_level
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import paced
-from ..core.requests import Deadline, ask_applied, ask_controller, error_text
+from ..core.pace import iter_yielding
+from ..core.requests import Deadline, call_controller, commit_and_wait_applied, error_text
 from ..port.connection import Exchange
 
 METADATA_TOPIC, METADATA_PARTITION = "__cluster_metadata", 0
@@ -36,9 +36,9 @@ async def describe_quorum(
 ) -> apis.DescribeQuorumResponse:
     """Handler of DescribeQuorum (KIP-595); the only partition is the one of the metadata log."""
     try:
-        if sum([len(topic.partitions) or 1 async for topic in paced(request.topics)]) > ASKED_MAX:
+        if sum([len(topic.partitions) or 1 async for topic in iter_yielding(request.topics)]) > ASKED_MAX:
             raise errors.InvalidRequestError(f"only {METADATA_TOPIC}-{METADATA_PARTITION} can be described")
-        quorum = await ask_controller(cluster, m.DescribeQuorum(), m.QuorumDescribed, Deadline(TIMEOUT_S))
+        quorum = await call_controller(cluster, m.DescribeQuorum(), m.QuorumDescribed, Deadline(TIMEOUT_S))
     except errors.KafkaError as error:
         return apis.DescribeQuorumResponse(error_code=error.code, error_message=error_text(error))
     nodes = [
@@ -51,12 +51,14 @@ async def describe_quorum(
     ]
     return apis.DescribeQuorumResponse(
         error_message=None,
-        topics=[_described(cluster, quorum, topic) async for topic in paced(request.topics)],
+        topics=[_describe_quorum_topic(cluster, quorum, topic) async for topic in iter_yielding(request.topics)],
         nodes=nodes,
     )
 
 
-def _described(cluster: ClusterView, quorum: m.QuorumDescribed, topic: apis.QuorumTopic) -> apis.DescribedQuorumTopic:
+def _describe_quorum_topic(
+    cluster: ClusterView, quorum: m.QuorumDescribed, topic: apis.QuorumTopic
+) -> apis.DescribedQuorumTopic:
     described = apis.DescribedQuorumTopic(topic_name=topic.topic_name, partitions=[])
     for asked in topic.partitions:
         entry = apis.DescribedQuorumPartition(partition_index=asked.partition_index, error_message=None)
@@ -67,12 +69,14 @@ def _described(cluster: ClusterView, quorum: m.QuorumDescribed, topic: apis.Quor
         entry.leader_id, entry.leader_epoch = quorum.leader, quorum.term
         entry.high_watermark = quorum.committed
         now_ms = cluster.system.now_ms()
-        entry.current_voters = [_replica(cluster, voter, quorum, now_ms) for voter in quorum.voters]
-        entry.observers = [_replica(cluster, observer, quorum, now_ms) for observer in quorum.observers]
+        entry.current_voters = [_describe_replica(cluster, voter, quorum, now_ms) for voter in quorum.voters]
+        entry.observers = [_describe_replica(cluster, observer, quorum, now_ms) for observer in quorum.observers]
     return described
 
 
-def _replica(cluster: ClusterView, voter: m.VoterState, quorum: m.QuorumDescribed, now_ms: int) -> apis.QuorumReplica:
+def _describe_replica(
+    cluster: ClusterView, voter: m.VoterState, quorum: m.QuorumDescribed, now_ms: int
+) -> apis.QuorumReplica:
     broker = cluster.image.brokers.get(voter.voter)
     # The leader has no contact time of its own; like Kafka, show the time of this request for it.
     heard = now_ms if voter.voter == quorum.leader else now_ms - voter.contact_ms if voter.contact_ms >= 0 else -1
@@ -91,7 +95,7 @@ async def unregister_broker(
     """Handler of UnregisterBroker (KIP-500): removes the registration of a node that will not return."""
     deadline = Deadline(TIMEOUT_S)
     try:
-        await ask_applied(cluster, m.UnregisterNode(node=request.broker_id), m.Recorded, deadline)
+        await commit_and_wait_applied(cluster, m.UnregisterNode(node=request.broker_id), m.Recorded, deadline)
     except errors.KafkaError as error:
         return apis.UnregisterBrokerResponse(error_code=error.code, error_message=error_text(error))
     return apis.UnregisterBrokerResponse(error_message=None)
@@ -101,35 +105,36 @@ async def update_features(
     cluster: ClusterView, exchange: Exchange, request: apis.UpdateFeaturesRequest
 ) -> apis.UpdateFeaturesResponse:
     """Handler of UpdateFeatures (KIP-584): all of the changes or none."""
-    deadline = Deadline.of_request(request.timeout_ms)
+    deadline = Deadline.from_request_timeout(request.timeout_ms)
     if len(request.feature_updates) > FEATURES_MAX:
         reason = f"{len(request.feature_updates)} features in one request, {FEATURES_MAX} are allowed"
         return apis.UpdateFeaturesResponse(error_code=errors.InvalidRequestError.code, error_message=reason)
     changes = [
         m.FeatureChange(
             name=update.feature,
-            level=ours(update.feature, update.max_version_level),
+            level=to_logeion_level(update.feature, update.max_version_level),
             upgrade=update.upgrade_type
             if exchange.header.api_version
             else SAFE_DOWNGRADE
             if update.allow_downgrade
             else UPGRADE,
         )
-        async for update in paced(request.feature_updates)
+        async for update in iter_yielding(request.feature_updates)
     ]
     try:
         if not changes:
             raise errors.InvalidRequestError("no feature is named")
-        if len({change.name async for change in paced(changes)}) < len(changes):
+        if len({change.name async for change in iter_yielding(changes)}) < len(changes):
             raise errors.InvalidRequestError("a feature is listed more than once in this request")
         message = m.UpdateFeatures(changes=changes, validate_only=request.validate_only)
-        await ask_applied(cluster, message, m.Recorded, deadline)
+        await commit_and_wait_applied(cluster, message, m.Recorded, deadline)
     except errors.KafkaError as error:
         return apis.UpdateFeaturesResponse(error_code=error.code, error_message=error_text(error))
     return apis.UpdateFeaturesResponse(
         error_message=None,
         results=[
-            apis.UpdatableFeatureResult(feature=change.name, error_message=None) async for change in paced(changes)
+            apis.UpdatableFeatureResult(feature=change.name, error_message=None)
+            async for change in iter_yielding(changes)
         ],
     )
 
@@ -141,7 +146,7 @@ async def add_raft_voter(
     try:
         _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
         message = m.ChangeVoters(add=request.voter_id)
-        await ask_applied(cluster, message, m.Recorded, Deadline.of_request(request.timeout_ms))
+        await commit_and_wait_applied(cluster, message, m.Recorded, Deadline.from_request_timeout(request.timeout_ms))
     except errors.KafkaError as error:
         return apis.AddRaftVoterResponse(error_code=error.code, error_message=error_text(error))
     return apis.AddRaftVoterResponse(error_message=None)
@@ -153,7 +158,7 @@ async def remove_raft_voter(
     """Handler of RemoveRaftVoter (KIP-853)."""
     try:
         _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
-        await ask_applied(cluster, m.ChangeVoters(remove=request.voter_id), m.Recorded, Deadline(TIMEOUT_S))
+        await commit_and_wait_applied(cluster, m.ChangeVoters(remove=request.voter_id), m.Recorded, Deadline(TIMEOUT_S))
     except errors.KafkaError as error:
         return apis.RemoveRaftVoterResponse(error_code=error.code, error_message=error_text(error))
     return apis.RemoveRaftVoterResponse(error_message=None)

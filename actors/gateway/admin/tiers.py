@@ -13,7 +13,7 @@ from logeion.wire import apis
 from ... import messages as m
 from ...lanes.lane import LaneError, socket_path
 from ...runtime.cluster.cluster_view import ClusterView
-from ...storage.tier_report import TIERING_S, named, report
+from ...storage.tier_report import TIERING_S, build_tiers_response, format_first_names
 from ..port.connection import Exchange
 from .tombstones import tombstone_warnings
 
@@ -25,13 +25,15 @@ async def describe_tiers(
     cluster: ClusterView, exchange: Exchange, request: apis.DescribeTiersRequest
 ) -> apis.DescribeTiersResponse:
     """Handler of DescribeTiers. Like DescribeLogDirs, it covers only this node."""
-    answer = await _ask(cluster) if cluster.image.uses_store else None
-    response = report(cluster.image, cluster.node, answer)
+    answer = await _request_tiering_status(cluster) if cluster.image.uses_store else None
+    response = build_tiers_response(cluster.image, cluster.node, answer)
     response.partitions = [row for row in response.partitions if request.topic in (None, row.topic)]
-    if names := await asyncio.to_thread(_set_aside, cluster.data_dir):
-        kept = f"node {cluster.node} has set aside records in {named(names)}: see `logeion doctor`"
+    if names := await asyncio.to_thread(_list_set_aside_dirs, cluster.data_dir):
+        kept = f"node {cluster.node} has set aside records in {format_first_names(names)}: see `logeion doctor`"
         response.set_aside = [*response.set_aside, kept]
-    syncs, limits = await asyncio.gather(_ask_node(cluster, m.DescribeSyncs()), _ask_node(cluster, m.DescribeLimits()))
+    syncs, limits = await asyncio.gather(
+        _call_node(cluster, m.DescribeSyncs()), _call_node(cluster, m.DescribeLimits())
+    )
     if isinstance(syncs, m.SyncsDescribed):
         response.sync_us = math.ceil(syncs.usual_s * 1e6)
     blocking = limits.warnings if isinstance(limits, m.LimitsDescribed) else []
@@ -40,20 +42,20 @@ async def describe_tiers(
     return response
 
 
-async def _ask_node(cluster: ClusterView, question: m.Message) -> m.Message | None:
+async def _call_node(cluster: ClusterView, question: m.Message) -> m.Message | None:
     if (lane := cluster.node_lane()) is not None:
         with suppress(LaneError):
             return await lane.request(question, timeout_s=NODE_S)
     return None
 
 
-def _set_aside(data_dir: Path) -> list[str]:
+def _list_set_aside_dirs(data_dir: Path) -> list[str]:
     with suppress(OSError):
         return [path.name for path in data_dir.iterdir() if path.name.endswith(SET_ASIDE)]
     return []
 
 
-async def _ask(cluster: ClusterView) -> m.TieringDescribed | None:
+async def _request_tiering_status(cluster: ClusterView) -> m.TieringDescribed | None:
     with suppress(OSError, LaneError):
         async with asyncio.timeout(TIERING_S):
             with closing(await cluster.system.dial(socket_path(cluster.data_dir / "run", m.TIERING))) as lane:

@@ -11,9 +11,16 @@ from ...metadata.image import PartitionChanged, Topic
 from ...rules.topic_names import INTERNAL_TOPICS, check_name
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, NOT_ASKED, TOPIC, Permissions
-from ..core.brokers import alive, controller_among, endpoints
-from ..core.pace import finished, in_order, paced
-from ..core.requests import Deadline, ask_in_pieces, check_count, most_named, until_a_broker, until_running
+from ..core.brokers import advertised_controller_id, broker_endpoints, is_broker_alive
+from ..core.pace import iter_yielding, run_steps, sort_in_steps
+from ..core.requests import (
+    Deadline,
+    check_count,
+    commit_in_chunks,
+    max_items_per_request,
+    wait_for_eligible_broker,
+    wait_for_local_leaders,
+)
 from ..port.connection import Exchange
 from .metadata_cache import MetadataCache
 
@@ -30,7 +37,7 @@ LISTENER_ERROR_SINCE = 6
 MOST_PARTITIONS = 2000
 
 
-def _code_for(name: str) -> int:
+def _missing_topic_error_code(name: str) -> int:
     """The error code for a name without a topic: the name is invalid, or the topic is unknown."""
     try:
         check_name(name)
@@ -39,30 +46,30 @@ def _code_for(name: str) -> int:
     return errors.UnknownTopicOrPartitionError.code
 
 
-def _creatable(name: str) -> bool:
-    return name not in INTERNAL_TOPICS and _code_for(name) == errors.UnknownTopicOrPartitionError.code
+def _can_auto_create(name: str) -> bool:
+    return name not in INTERNAL_TOPICS and _missing_topic_error_code(name) == errors.UnknownTopicOrPartitionError.code
 
 
-def _leadership(cluster: ClusterView, partition: PartitionChanged) -> tuple[int, int, list[int]]:
+def _partition_leader_status(cluster: ClusterView, partition: PartitionChanged) -> tuple[int, int, list[int]]:
     """A partition's error code, leader (-1 if it has none) and offline replicas, as clients see them.
 
     A leader that is restarting still counts as the leader, because the gateway holds requests for it. One that will not
     start again by itself (its log failed, say) does not.
     """
     leader = partition.leader
-    offline = [node for node in partition.replicas if not alive(cluster, node)]
-    if leader == cluster.node and cluster.offline(partition.topic_id, partition.partition):
+    offline = [node for node in partition.replicas if not is_broker_alive(cluster, node)]
+    if leader == cluster.node and cluster.is_offline(partition.topic_id, partition.partition):
         offline.append(cluster.node)
     if leader < 0 or leader in offline:
         return errors.LeaderNotAvailableError.code, -1, offline
     return 0, leader, offline
 
 
-async def _described(cluster: ClusterView, topic: Topic) -> apis.MetadataResponseTopic:
+async def _describe_topic(cluster: ClusterView, topic: Topic) -> apis.MetadataResponseTopic:
     partitions = []
-    async for index in paced(sorted(topic.partitions)):
+    async for index in iter_yielding(sorted(topic.partitions)):
         now = topic.partitions[index]
-        code, leader, offline = _leadership(cluster, now)
+        code, leader, offline = _partition_leader_status(cluster, now)
         partitions.append(
             apis.MetadataResponsePartition(
                 error_code=code,
@@ -82,18 +89,18 @@ async def _described(cluster: ClusterView, topic: Topic) -> apis.MetadataRespons
     )
 
 
-def _missing(asked: apis.MetadataRequestTopic, version: int) -> apis.MetadataResponseTopic:
+def _missing_topic_entry(asked: apis.MetadataRequestTopic, version: int) -> apis.MetadataResponseTopic:
     """The response's entry for a topic that does not exist, with its error code."""
     by_id = asked.topic_id != apis.ZERO_UUID
     if version >= IDS_SINCE and by_id:
         return apis.MetadataResponseTopic(
             error_code=errors.UnknownTopicIdError.code, name=None, topic_id=asked.topic_id
         )
-    code = errors.InvalidRequestError.code if by_id or asked.name is None else _code_for(asked.name)
+    code = errors.InvalidRequestError.code if by_id or asked.name is None else _missing_topic_error_code(asked.name)
     return apis.MetadataResponseTopic(error_code=code, name=asked.name or "")
 
 
-async def _create(cluster: ClusterView, names: list[str]) -> dict[str, int]:
+async def _auto_create_topics(cluster: ClusterView, names: list[str]) -> dict[str, int]:
     """Create these topics with the default settings; returns the error codes of those that could not be created.
 
     A topic that another client has created meanwhile counts as created; its leaders are waited for too.
@@ -102,21 +109,21 @@ async def _create(cluster: ClusterView, names: list[str]) -> dict[str, int]:
     failed: dict[str, int] = {}
     try:
         check_count(cluster, len(names), "topics")
-        await until_a_broker(cluster, deadline)
-        message = m.CreateTopics(topics=[m.TopicToCreate(name=name) async for name in paced(names)])
-        reply, _ = await ask_in_pieces(cluster, message, ["topics"], m.TopicsChanged, deadline)
+        await wait_for_eligible_broker(cluster, deadline)
+        message = m.CreateTopics(topics=[m.TopicToCreate(name=name) async for name in iter_yielding(names)])
+        reply, _ = await commit_in_chunks(cluster, message, ["topics"], m.TopicsChanged, deadline)
     except errors.KafkaError as error:
         # For a temporary error use the code after which every client asks for metadata again.
         return dict.fromkeys(names, errors.LeaderNotAvailableError.code if error.retriable else error.code)
-    async for result in paced(reply.results):
+    async for result in iter_yielding(reply.results):
         if result.code and result.code != errors.TopicAlreadyExistsError.code:
             failed[result.name] = result.code
-    topics = [cluster.image.topic(name) async for name in paced(names)]
-    await until_running(cluster, [topic.topic_id async for topic in paced(topics) if topic], deadline)
+    topics = [cluster.image.topic(name) async for name in iter_yielding(names)]
+    await wait_for_local_leaders(cluster, [topic.topic_id async for topic in iter_yielding(topics) if topic], deadline)
     return failed
 
 
-async def metadata(
+async def handle_metadata(
     cluster: ClusterView, metadata_cache: MetadataCache, exchange: Exchange, request: apis.MetadataRequest
 ) -> list[Buffer]:
     """Handler of Metadata: all topics (null; in version 0 an empty list), none, or those named by name or id."""
@@ -126,23 +133,25 @@ async def metadata(
     # A name beside an id does not count: one large topic could be asked for under many names.
     asked = {
         (topic.topic_id, None if by_id and topic.topic_id != apis.ZERO_UUID else topic.name): topic
-        async for topic in paced(request.topics or ())
+        async for topic in iter_yielding(request.topics or ())
     }
     failed: dict[str, int] = {}
     if request.allow_auto_topic_creation and cluster.config.topics.auto_create:
         absent = [
             name
-            async for topic_id, name in paced(asked)
+            async for topic_id, name in iter_yielding(asked)
             if name is not None
             and topic_id == apis.ZERO_UUID
             and cluster.image.topic(name) is None
-            and _creatable(name)
+            and _can_auto_create(name)
         ]
-        async for name in paced(absent):
-            if error := rights.denial(DESCRIBE, TOPIC, name) or rights.creation_denial(name):
+        async for name in iter_yielding(absent):
+            if error := rights.authorization_error(DESCRIBE, TOPIC, name) or rights.create_authorization_error(name):
                 failed[name] = error.code
         if len(absent) > len(failed):
-            failed |= await _create(cluster, [name async for name in paced(absent) if name not in failed])
+            failed |= await _auto_create_topics(
+                cluster, [name async for name in iter_yielding(absent) if name not in failed]
+            )
     question = (
         header.api_version,
         exchange.connection.local,
@@ -152,78 +161,84 @@ async def metadata(
         request.include_cluster_authorized_operations,
         request.include_topic_authorized_operations,
     )
-    shown, cached = cluster.shown, not failed and len(asked) <= most_named(cluster.config)
+    shown, cached = cluster.metadata_cache_key, not failed and len(asked) <= max_items_per_request(cluster.config)
     if cached:
-        known = metadata_cache.find(shown, question, header.correlation_id)
+        known = metadata_cache.get(shown, question, header.correlation_id)
         if known is not None:
             return known
     if everything:
-        topics = [await _described(cluster, topic) async for topic in paced(await _visible(cluster, rights))]
+        topics = [
+            await _describe_topic(cluster, topic)
+            async for topic in iter_yielding(await _describable_topics(cluster, rights))
+        ]
     else:
         topics = [
-            await _answer(cluster, topic, header.api_version, rights, failed) async for topic in paced(asked.values())
+            await _requested_topic_entry(cluster, topic, header.api_version, rights, failed)
+            async for topic in iter_yielding(asked.values())
         ]
-    async for entry in paced(topics if request.include_topic_authorized_operations else ()):
+    async for entry in iter_yielding(topics if request.include_topic_authorized_operations else ()):
         if entry.name and not entry.error_code:
-            entry.topic_authorized_operations = rights.operations(TOPIC, entry.name)
-    brokers = endpoints(cluster, exchange.connection.local)
-    if len(brokers) < len(cluster.image.brokers) or shown != cluster.shown:
-        await _hide_unreachable(topics, {broker.node for broker in brokers}, header.api_version)
+            entry.topic_authorized_operations = rights.authorized_operations(TOPIC, entry.name)
+    brokers = broker_endpoints(cluster, exchange.connection.local)
+    if len(brokers) < len(cluster.image.brokers) or shown != cluster.metadata_cache_key:
+        await _hide_unreachable_leaders(topics, {broker.node for broker in brokers}, header.api_version)
     response = apis.MetadataResponse(
         brokers=[
             apis.MetadataResponseBroker(node_id=broker.node, host=broker.host, port=broker.port, rack=broker.rack)
             for broker in brokers
         ],
         cluster_id=cluster.image.cluster_id,
-        controller_id=controller_among(cluster, brokers),
+        controller_id=advertised_controller_id(cluster, brokers),
         topics=topics,
         cluster_authorized_operations=(
-            rights.operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
+            rights.authorized_operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
         ),
     )
-    frame = await finished(encode_response_in_steps(header, response))
-    if cached and shown == cluster.shown:
-        metadata_cache.keep(shown, question, frame)
+    frame = await run_steps(encode_response_in_steps(header, response))
+    if cached and shown == cluster.metadata_cache_key:
+        metadata_cache.put(shown, question, frame)
     return frame
 
 
-async def _hide_unreachable(topics: list[apis.MetadataResponseTopic], reachable: set[int], version: int) -> None:
+async def _hide_unreachable_leaders(
+    topics: list[apis.MetadataResponseTopic], reachable: set[int], version: int
+) -> None:
     """A leader that lacks the client's listener is no leader for that client."""
     error = errors.ListenerNotFoundError if version >= LISTENER_ERROR_SINCE else errors.LeaderNotAvailableError
-    async for topic in paced(topics):
-        async for partition in paced(topic.partitions):
+    async for topic in iter_yielding(topics):
+        async for partition in iter_yielding(topic.partitions):
             if partition.leader_id >= 0 and partition.leader_id not in reachable:
                 partition.leader_id, partition.error_code = -1, error.code
 
 
-async def _answer(
+async def _requested_topic_entry(
     cluster: ClusterView, asked: apis.MetadataRequestTopic, version: int, rights: Permissions, failed: dict[str, int]
 ) -> apis.MetadataResponseTopic:
-    topic = _find(cluster, asked, version)
+    topic = _find_topic(cluster, asked, version)
     by_id = asked.topic_id != apis.ZERO_UUID
     name = topic.name if topic is not None else None if by_id else asked.name
-    if name is not None and (error := rights.denial(DESCRIBE, TOPIC, name)):
+    if name is not None and (error := rights.authorization_error(DESCRIBE, TOPIC, name)):
         # The client learns neither the name for an id, nor the id for a name, nor whether a name exists.
         return apis.MetadataResponseTopic(error_code=error.code, name=None if by_id else name, topic_id=asked.topic_id)
     if topic is not None:
-        return await _described(cluster, topic)
-    entry = _missing(asked, version)
+        return await _describe_topic(cluster, topic)
+    entry = _missing_topic_entry(asked, version)
     if asked.name in failed:
         entry.error_code = failed[asked.name]
     return entry
 
 
-def _find(cluster: ClusterView, asked: apis.MetadataRequestTopic, version: int) -> Topic | None:
+def _find_topic(cluster: ClusterView, asked: apis.MetadataRequestTopic, version: int) -> Topic | None:
     if asked.topic_id != apis.ZERO_UUID:
         return cluster.image.topic_by_id(asked.topic_id) if version >= IDS_SINCE else None
     return cluster.image.topic(asked.name) if asked.name is not None else None
 
 
-async def _visible(cluster: ClusterView, rights: Permissions) -> list[Topic]:
+async def _describable_topics(cluster: ClusterView, rights: Permissions) -> list[Topic]:
     """The topics that the client may describe, sorted by name."""
     topics = [
         topic
-        async for topic in paced(list(cluster.image.topics.values()))
+        async for topic in iter_yielding(list(cluster.image.topics.values()))
         if rights.allows(DESCRIBE, TOPIC, topic.name)
     ]
     return sorted(topics, key=lambda topic: topic.name)
@@ -249,37 +264,39 @@ async def describe_topic_partitions(
         )
     every = not request.topics
     names = (
-        [topic.name async for topic in paced(await _visible(cluster, rights))]
+        [topic.name async for topic in iter_yielding(await _describable_topics(cluster, rights))]
         if every
-        else {topic.name async for topic in paced(request.topics)}
+        else {topic.name async for topic in iter_yielding(request.topics)}
     )
     room = min(max(request.response_partition_limit, 1), MOST_PARTITIONS)
     response = apis.DescribeTopicPartitionsResponse()
-    async for name in paced(await in_order(names)):
+    async for name in iter_yielding(await sort_in_steps(names)):
         first = 0
         if cursor is not None:
             if name < cursor.topic_name:
                 continue
             if name == cursor.topic_name:
                 first = cursor.partition_index
-        if error := rights.denial(DESCRIBE, TOPIC, name):
+        if error := rights.authorization_error(DESCRIBE, TOPIC, name):
             response.topics.append(apis.DescribeTopicPartitionsResponseTopic(error_code=error.code, name=name))
             continue
         topic = cluster.image.topic(name)
         if topic is None:
-            response.topics.append(apis.DescribeTopicPartitionsResponseTopic(error_code=_code_for(name), name=name))
+            response.topics.append(
+                apis.DescribeTopicPartitionsResponseTopic(error_code=_missing_topic_error_code(name), name=name)
+            )
             continue
         if not room:
             response.next_cursor = apis.Cursor(topic_name=name, partition_index=first)
             break
-        left = [index async for index in paced(sorted(topic.partitions)) if index >= first]
+        left = [index async for index in iter_yielding(sorted(topic.partitions)) if index >= first]
         response.topics.append(
             apis.DescribeTopicPartitionsResponseTopic(
                 name=name,
                 topic_id=topic.topic_id,
                 is_internal=topic.internal,
-                partitions=[_paged(cluster, topic, index) async for index in paced(left[:room])],
-                topic_authorized_operations=rights.operations(TOPIC, name),
+                partitions=[_describe_partition(cluster, topic, index) async for index in iter_yielding(left[:room])],
+                topic_authorized_operations=rights.authorized_operations(TOPIC, name),
             )
         )
         if len(left) > room:
@@ -289,9 +306,11 @@ async def describe_topic_partitions(
     return response
 
 
-def _paged(cluster: ClusterView, topic: Topic, index: int) -> apis.DescribeTopicPartitionsResponsePartition:
+def _describe_partition(
+    cluster: ClusterView, topic: Topic, index: int
+) -> apis.DescribeTopicPartitionsResponsePartition:
     now = topic.partitions[index]
-    code, leader, offline = _leadership(cluster, now)
+    code, leader, offline = _partition_leader_status(cluster, now)
     return apis.DescribeTopicPartitionsResponsePartition(
         error_code=code,
         partition_index=index,

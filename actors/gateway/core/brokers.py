@@ -27,17 +27,17 @@ class Endpoint(NamedTuple):
 
 def own_endpoint(cluster: ClusterView, local: tuple[str, int]) -> Endpoint:
     """This node's address for clients: the configured one, otherwise ``local``, to which the client connected."""
-    host, port = cluster.advertised(local)
+    host, port = cluster.advertised_address(local)
     # On a socket that is bound to ::, the address of an IPv4 connection begins with ::ffff:, which clients do not need.
     return Endpoint(cluster.node, host.removeprefix("::ffff:"), port, cluster.config.node.rack)
 
 
-def endpoints(cluster: ClusterView, local: tuple[str, int], *, fenced: bool = False) -> list[Endpoint]:
+def broker_endpoints(cluster: ClusterView, local: tuple[str, int], *, fenced: bool = False) -> list[Endpoint]:
     """The brokers that clients may use, by number: all that have the listener at ``local``; fenced ones if ``fenced``.
 
     This node is listed even before its registration is committed: it answers, so clients can reach it.
     """
-    image, listener = cluster.image, cluster.config.listeners.at(local[1]).label
+    image, listener = cluster.image, cluster.config.listeners.listener_at_port(local[1]).label
     found = {
         broker.node: Endpoint(broker.node, *address, broker.rack)
         for broker in image.brokers.values()
@@ -47,17 +47,17 @@ def endpoints(cluster: ClusterView, local: tuple[str, int], *, fenced: bool = Fa
     return [found[node] for node in sorted(found)]
 
 
-def controller_among(cluster: ClusterView, brokers: list[Endpoint]) -> int:
+def advertised_controller_id(cluster: ClusterView, brokers: list[Endpoint]) -> int:
     """The node for administrative requests; this node if the quorum's leader lacks the client's listener."""
     return cluster.controller_id if any(broker.node == cluster.controller_id for broker in brokers) else cluster.node
 
 
-def alive(cluster: ClusterView, node: int) -> bool:
+def is_broker_alive(cluster: ClusterView, node: int) -> bool:
     """Whether clients may be sent to this node."""
     return node == cluster.node or (node in cluster.image.brokers and node not in cluster.image.fenced)
 
 
-def tell_leader(
+def add_leader_hint(
     cluster: ClusterView,
     local: tuple[str, int],
     partition: PartitionChanged | None,
@@ -72,6 +72,6 @@ def tell_leader(
         return
     response.node_endpoints = response.node_endpoints + [
         apis.NodeEndpoint(node_id=endpoint.node, host=endpoint.host, port=endpoint.port, rack=endpoint.rack)
-        for endpoint in endpoints(cluster, local)
+        for endpoint in broker_endpoints(cluster, local)
         if endpoint.node == partition.leader
     ]

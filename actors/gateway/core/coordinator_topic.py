@@ -10,8 +10,8 @@ from logeion.wire import errors
 
 from ... import messages as m
 from ...rules.offsets_topic import partition_of
-from .brokers import alive
-from .requests import Deadline, ask_controller, until_applied, until_running
+from .brokers import is_broker_alive
+from .requests import Deadline, call_controller, wait_for_local_leaders, wait_until_applied
 
 if TYPE_CHECKING:
     from ...metadata.image import Key, Topic
@@ -38,11 +38,11 @@ class CoordinatorTopic:
         self._missing = f"{name} does not exist yet"
         self._refused = False
 
-    async def topic(self, deadline: Deadline) -> Topic:
+    async def get_or_create_topic(self, deadline: Deadline) -> Topic:
         """The topic, created when it is first needed. Raises ``KafkaError``."""
         topic = self._cluster.image.topic(self._name)
         if topic is None:
-            await asyncio.wait([self._begin_creating()], timeout=deadline.left)
+            await asyncio.wait([self._begin_creating()], timeout=deadline.remaining_s)
             topic = self._cluster.image.topic(self._name)
         if topic is None:
             raise errors.CoordinatorNotAvailableError(self._missing)
@@ -50,28 +50,28 @@ class CoordinatorTopic:
 
     def _begin_creating(self) -> asyncio.Task[None]:
         if self._creating is None:
-            self._creating = self._cluster.spawn(self._create())
+            self._creating = self._cluster.spawn(self._create_topic())
         return self._creating
 
-    async def _create(self) -> None:
+    async def _create_topic(self) -> None:
         cluster, deadline = self._cluster, Deadline(CREATION_S)
         message = m.CreateTopics(topics=[self._wanted], internal=True)
         try:
             while True:
                 try:
-                    reply = await ask_controller(cluster, message, m.TopicsChanged, deadline)
+                    reply = await call_controller(cluster, message, m.TopicsChanged, deadline)
                     break
                 except (errors.CoordinatorNotAvailableError, errors.NotControllerError) as early:
                     # The cluster or its controller is starting. An error would only make the client ask again.
-                    if deadline.left < CREATE_AGAIN_S:
+                    if deadline.remaining_s < CREATE_AGAIN_S:
                         raise
                     log.info("creating %s: %s", self._name, early)
                 await asyncio.sleep(CREATE_AGAIN_S)
             code, reason = reply.results[0].code, reply.results[0].reason
             if code not in (0, errors.TopicAlreadyExistsError.code):
                 raise errors.for_code(code)(reason)
-            await until_applied(cluster, reply.committed, deadline)
-            await until_running(cluster, [reply.results[0].topic_id], deadline)
+            await wait_until_applied(cluster, reply.committed, deadline)
+            await wait_for_local_leaders(cluster, [reply.results[0].topic_id], deadline)
         except errors.KafkaError as error:
             before, self._missing = self._missing, f"{self._name} cannot be created: {error}"
             self._refused = True
@@ -80,12 +80,12 @@ class CoordinatorTopic:
         finally:
             self._creating = None
 
-    async def home(self, key: str, deadline: Deadline) -> Key:
+    async def local_partition_for(self, key: str, deadline: Deadline) -> Key:
         """The partition that holds this key; raises ``KafkaError`` unless this node leads it."""
-        topic = await self.topic(deadline)
-        return self._led(topic, partition_of(key, len(topic.partitions)))
+        topic = await self.get_or_create_topic(deadline)
+        return self._require_local_leader(topic, partition_of(key, len(topic.partitions)))
 
-    async def find(self, key: str, deadline: Deadline) -> int:
+    async def find_coordinator(self, key: str, deadline: Deadline) -> int:
         """The node that coordinates this key; waits until there is one. Raises ``KafkaError``.
 
         It waits because a refused client asks again only after a second or so, and a leader is mostly there sooner. But
@@ -97,41 +97,41 @@ class CoordinatorTopic:
         cluster = self._cluster
         topic = cluster.image.topic(self._name)
         if not cluster.config.cluster.voters and (
-            not self._refused if topic is None else self._leader(topic, key) == cluster.node
+            not self._refused if topic is None else self._leader_for_key(topic, key) == cluster.node
         ):
             if topic is None:
                 self._begin_creating()
             return cluster.node
-        await self.topic(deadline)
+        await self.get_or_create_topic(deadline)
 
-        def found() -> bool:
+        def has_live_coordinator() -> bool:
             topic = cluster.image.topic(self._name)
-            return topic is not None and alive(cluster, self._leader(topic, key))
+            return topic is not None and is_broker_alive(cluster, self._leader_for_key(topic, key))
 
-        await cluster.wait_until(found, min(deadline.left, LEADER_S))
-        topic = await self.topic(deadline)
+        await cluster.wait_until(has_live_coordinator, min(deadline.remaining_s, LEADER_S))
+        topic = await self.get_or_create_topic(deadline)
         # Wait until the leader runs, because the client's next request follows at once. If the leader is not there in
         # time, that request says so.
-        await until_running(cluster, [topic.topic_id], deadline)
-        return self.node_of(topic, key)
+        await wait_for_local_leaders(cluster, [topic.topic_id], deadline)
+        return self.coordinator_node(topic, key)
 
     @staticmethod
-    def _leader(topic: Topic, key: str) -> int:
+    def _leader_for_key(topic: Topic, key: str) -> int:
         return topic.partitions[partition_of(key, len(topic.partitions))].leader
 
-    def node_of(self, topic: Topic, key: str) -> int:
+    def coordinator_node(self, topic: Topic, key: str) -> int:
         """The node that coordinates this key: the leader of its partition."""
-        node = self._leader(topic, key)
-        if not alive(self._cluster, node):
+        node = self._leader_for_key(topic, key)
+        if not is_broker_alive(self._cluster, node):
             number = partition_of(key, len(topic.partitions))
             raise errors.CoordinatorNotAvailableError(f"{self._name}-{number} has no leader")
         return node
 
-    def _led(self, topic: Topic, partition: int) -> Key:
+    def _require_local_leader(self, topic: Topic, partition: int) -> Key:
         cluster = self._cluster
-        code = cluster.leader_code(topic.topic_id, partition)
+        code = cluster.leader_error_code(topic.topic_id, partition)
         if code == errors.NotLeaderOrFollowerError.code:
             raise errors.NotCoordinatorError(f"{self._name}-{partition} is not led by node {cluster.node}")
-        if code or cluster.offline(topic.topic_id, partition):
+        if code or cluster.is_offline(topic.topic_id, partition):
             raise errors.CoordinatorNotAvailableError(f"{self._name}-{partition} has no leader")
         return topic.topic_id, partition

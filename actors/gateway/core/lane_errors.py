@@ -40,7 +40,7 @@ MIRROR = Peer("mirror process", RequestTimedOutError, RequestTimedOutError, Requ
 COORDINATOR = Peer("coordinator", NotCoordinatorError, CoordinatorNotAvailableError, CoordinatorLoadInProgressError)
 
 
-def as_kafka(error: Message | LaneError, peer: Peer) -> KafkaError:
+def to_kafka_error(error: Message | LaneError, peer: Peer) -> KafkaError:
     """Kafka's error for a request to which this came instead of the peer's answer.
 
     A refusal keeps its code, its reason and the numbers of bad records.
@@ -56,7 +56,7 @@ def as_kafka(error: Message | LaneError, peer: Peer) -> KafkaError:
     return peer.ended(f"the {peer.name} ended during the request")
 
 
-def checked(reply: AnyMessage, expected: type[Reply]) -> Reply:
+def check_reply_type(reply: AnyMessage, expected: type[Reply]) -> Reply:
     """The reply, if it is of the kind that the request is answered with; raises ``UnknownServerError`` otherwise."""
     if not isinstance(reply, expected):
         raise UnknownServerError(f"{type(reply).__name__} was answered, but {expected.__name__} was expected")

@@ -20,7 +20,7 @@ class FileShares(NamedTuple):
     logs: int
 
 
-def file_shares() -> FileShares:
+def open_file_budget() -> FileShares:
     """The shares of the present limit. The 16,384 files that ``doctor`` asks for allow 10,000 connections."""
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     return FileShares(limit, max(limit * 5 // 8 - OWN_FILES, limit // 4), limit // 4, min(LOG_FILES, limit // 16))

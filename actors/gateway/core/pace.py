@@ -30,30 +30,30 @@ class Pace:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._renew()
+        self._renew_time_slice()
 
-    def _renew(self) -> None:
+    def _renew_time_slice(self) -> None:
         self._ends, self._renewing = self._loop.time() + STEP_S, False
 
-    def used_up(self) -> bool:
-        """Whether the request must ``rest``."""
+    def is_time_slice_over(self) -> bool:
+        """Whether the request must ``yield_to_loop``."""
         return self._loop.time() > self._ends
 
-    async def rest(self) -> None:
+    async def yield_to_loop(self) -> None:
         """Wait for the next step. The first task that waits goes on in any case, the others if time is left."""
         while self._renewing:
             await asyncio.sleep(0)
-            if not self.used_up():
+            if not self.is_time_slice_over():
                 return
         self._renewing = True
-        self._loop.call_soon(self._renew)
+        self._loop.call_soon(self._renew_time_slice)
         await asyncio.sleep(0)
 
 
 _current: ContextVar[Pace | None] = ContextVar("pace", default=None)
 
 
-def begin_pace() -> Pace:
+def start_time_slicing() -> Pace:
     """Give the running task a pace of its own. The tasks that it starts inherit the pace."""
     pace = Pace(asyncio.get_running_loop())
     _current.set(pace)
@@ -66,44 +66,44 @@ class _Paced(AsyncIterator[T]):
 
     def __init__(self, items: Iterable[T]) -> None:
         self._items = iter(items)
-        self._pace = _current.get() or begin_pace()
+        self._pace = _current.get() or start_time_slicing()
 
     async def __anext__(self) -> T:
         for item in self._items:
-            if self._pace.used_up():
-                await self._pace.rest()
+            if self._pace.is_time_slice_over():
+                await self._pace.yield_to_loop()
             return item
         raise StopAsyncIteration
 
 
-def paced(items: Iterable[T]) -> AsyncIterator[T]:
+def iter_yielding(items: Iterable[T]) -> AsyncIterator[T]:
     """The items, with a rest whenever the request's step is used up. Several tasks may share the iterator."""
     return _Paced(items)
 
 
-async def finished(steps: Generator[object, None, T]) -> T:
+async def run_steps(steps: Generator[object, None, T]) -> T:
     """The result of a generator that yields wherever it can rest."""
-    pace = _current.get() or begin_pace()
+    pace = _current.get() or start_time_slicing()
     try:
         while True:
             next(steps)
-            if pace.used_up():
-                await pace.rest()
+            if pace.is_time_slice_over():
+                await pace.yield_to_loop()
     except StopIteration as end:
         result: T = end.value
         return result
 
 
-async def counted(items: Iterable[T]) -> Counter[T]:
+async def count_in_steps(items: Iterable[T]) -> Counter[T]:
     """``Counter`` in steps."""
     counts: Counter[T] = Counter()
-    async for item in paced(items):
+    async for item in iter_yielding(items):
         counts[item] += 1
     return counts
 
 
-async def in_order(items: Iterable[Ordered]) -> list[Ordered]:
+async def sort_in_steps(items: Iterable[Ordered]) -> list[Ordered]:
     """``sorted`` in steps."""
     given = list(items)
-    runs = [sorted(given[at : at + SORTED_AT_ONCE]) async for at in paced(range(0, len(given), SORTED_AT_ONCE))]
-    return [item async for item in paced(heapq.merge(*runs))]
+    runs = [sorted(given[at : at + SORTED_AT_ONCE]) async for at in iter_yielding(range(0, len(given), SORTED_AT_ONCE))]
+    return [item async for item in iter_yielding(heapq.merge(*runs))]

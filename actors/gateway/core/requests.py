@@ -14,8 +14,8 @@ from ... import messages as m
 from ...lanes.lane import LaneError
 from ...runtime.cluster.cluster_view import ClusterView
 from ...settings.config import Config
-from .lane_errors import CONTROLLER, as_kafka, checked
-from .pace import paced
+from .lane_errors import CONTROLLER, check_reply_type, to_kafka_error
+from .pace import iter_yielding
 
 Reply = TypeVar("Reply", bound=m.Message)
 Results = TypeVar("Results", m.TopicsChanged, m.PartitionsDecided)
@@ -30,7 +30,7 @@ SHORTEST_S, LONGEST_S = 1.0, 120.0
 LARGEST = 4_194_304
 # The most topics or partitions in one message to the Controller. Each process applies their records in one step.
 PIECE = 250
-# Clients also name what does not exist, so a low limits.partitions does not lower ``most_named``.
+# Clients also name what does not exist, so a low limits.partitions does not lower ``max_items_per_request``.
 NAMED_MIN = 25_000
 
 # How long an answer may wait for the leaders of new partitions; a Produce that comes before they run is held.
@@ -65,36 +65,36 @@ class Deadline:
         self._at = self._clock() + seconds
 
     @classmethod
-    def of_request(cls, timeout_ms: int, longest_s: float = LONGEST_S) -> Deadline:
+    def from_request_timeout(cls, timeout_ms: int, longest_s: float = LONGEST_S) -> Deadline:
         """From a request's own ``timeout_ms``."""
         return cls(min(max(timeout_ms / 1000, SHORTEST_S), longest_s))
 
     @property
-    def left(self) -> float:
+    def remaining_s(self) -> float:
         """The seconds left, never negative."""
         return max(0.0, self._at - self._clock())
 
-    def share(self, items: int) -> float:
+    def seconds_per_item(self, items: int) -> float:
         """How long each item may hold back the next one, so that all begin in the first half of the time left."""
-        return self.left / 2 / max(items, 1)
+        return self.remaining_s / 2 / max(items, 1)
 
 
-async def ask_controller(cluster: ClusterView, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
+async def call_controller(cluster: ClusterView, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
     """The Controller's answer; raises KafkaError with the reason it gave, or RequestTimedOutError."""
-    _check_bytes(len(m.encode(message)))
+    _check_request_size(len(m.encode(message)))
     try:
-        reply = await cluster.ask_controller(message, deadline.left)
+        reply = await cluster.call_controller(message, deadline.remaining_s)
     except LaneError as error:
-        raise as_kafka(error, CONTROLLER) from error
-    return checked(reply, expected)
+        raise to_kafka_error(error, CONTROLLER) from error
+    return check_reply_type(reply, expected)
 
 
-def _check_bytes(size: int) -> None:
+def _check_request_size(size: int) -> None:
     if size > LARGEST:
         raise errors.PolicyViolationError(f"the request is larger than {LARGEST} bytes: split it into several")
 
 
-def most_named(config: Config) -> int:
+def max_items_per_request(config: Config) -> int:
     """The most partitions or resources of a request whose cost needs a limit: all that the cluster can have."""
     return max(config.limits.partitions, NAMED_MIN)
 
@@ -106,10 +106,10 @@ def check_count(cluster: ClusterView, count: int, what: str, most: int = 0) -> N
         raise errors.PolicyViolationError(f"{count} {what} in one request, {most} are allowed: split it into several")
 
 
-async def ask_through(
+async def call_controller_with_retry(
     cluster: ClusterView, message: m.Message, expected: type[Reply], deadline: Deadline
 ) -> tuple[Reply, bool]:
-    """``ask_controller``, repeated if the controller dies before it answers; True: it may have been carried out twice.
+    """``call_controller``, repeated if the controller dies before it answers; True: it may have been carried out twice.
 
     In that case the caller must interpret an answer like "already exists": the lost first request may have caused it.
 
@@ -118,25 +118,27 @@ async def ask_through(
     again = False
     while True:
         try:
-            return await ask_controller(cluster, message, expected, deadline), again
+            return await call_controller(cluster, message, expected, deadline), again
         except (errors.NotControllerError, errors.BrokerNotAvailableError) as error:
-            if deadline.left < AGAIN_S:
+            if deadline.remaining_s < AGAIN_S:
                 raise
             again |= isinstance(error, errors.NotControllerError)
         await asyncio.sleep(AGAIN_S)
 
 
-async def ask_applied(cluster: ClusterView, message: m.Message, expected: type[Change], deadline: Deadline) -> Change:
-    """``ask_through`` and ``until_applied``. The Controller may get the message twice."""
-    reply, _ = await ask_through(cluster, message, expected, deadline)
-    await until_applied(cluster, reply.committed, deadline)
+async def commit_and_wait_applied(
+    cluster: ClusterView, message: m.Message, expected: type[Change], deadline: Deadline
+) -> Change:
+    """``call_controller_with_retry`` and ``wait_until_applied``. The Controller may get the message twice."""
+    reply, _ = await call_controller_with_retry(cluster, message, expected, deadline)
+    await wait_until_applied(cluster, reply.committed, deadline)
     return reply
 
 
-async def ask_in_pieces(
+async def commit_in_chunks(
     cluster: ClusterView, message: m.Message, lists: Sequence[str], expected: type[Results], deadline: Deadline
 ) -> tuple[Results, bool]:
-    """``ask_through`` and ``until_applied`` for a message whose fields ``lists`` hold independent items.
+    """``call_controller_with_retry`` and ``wait_until_applied`` for a message whose fields ``lists`` hold independent items.
 
     Each piece has the whole time-out, because a client that does not wait still wants all items carried out.
     """
@@ -147,57 +149,60 @@ async def ask_in_pieces(
         for at in range(0, len(getattr(message, name) or ()), PIECE)
     ]
     size = 0
-    async for piece in paced(pieces):
+    async for piece in iter_yielding(pieces):
         size += len(m.encode(piece))
-        _check_bytes(size)
-    results, again, seconds = [], False, max(deadline.left, SHORTEST_S)
+        _check_request_size(size)
+    results, again, seconds = [], False, max(deadline.remaining_s, SHORTEST_S)
     for piece in pieces if len(pieces) > len(lists) else [message]:
         deadline = Deadline(seconds)
-        reply, repeated = await ask_through(cluster, piece, expected, deadline)
-        await until_applied(cluster, reply.committed, deadline)
+        reply, repeated = await call_controller_with_retry(cluster, piece, expected, deadline)
+        await wait_until_applied(cluster, reply.committed, deadline)
         results += reply.results
         again |= repeated
     return expected(results=results, committed=reply.committed), again
 
 
-async def until_applied(cluster: ClusterView, committed: int, deadline: Deadline) -> None:
+async def wait_until_applied(cluster: ClusterView, committed: int, deadline: Deadline) -> None:
     """Wait until the image holds what was committed, so that a client reads its own writes.
 
     Raises RequestTimedOutError.
     """
-    if not await cluster.wait_applied(committed, deadline.left):
+    if not await cluster.wait_applied(committed, deadline.remaining_s):
         raise errors.RequestTimedOutError("the change is committed but not yet visible on this node")
 
 
-async def until_a_broker(cluster: ClusterView, deadline: Deadline) -> None:
+async def wait_for_eligible_broker(cluster: ClusterView, deadline: Deadline) -> None:
     """Wait a little for a broker that may lead: a starting node takes clients before the controller lets it in."""
     await cluster.wait_until(
-        lambda: any(map(cluster.image.eligible, cluster.image.brokers)), min(BROKER_S, deadline.left / 2)
+        lambda: any(map(cluster.image.is_eligible, cluster.image.brokers)), min(BROKER_S, deadline.remaining_s / 2)
     )
 
 
-async def until_running(cluster: ClusterView, topic_ids: Iterable[str], deadline: Deadline) -> bool:
+async def wait_for_local_leaders(cluster: ClusterView, topic_ids: Iterable[str], deadline: Deadline) -> bool:
     """Wait until every leader of these topics that belongs on this node has run; False if that takes too long."""
-    return await cluster.wait_running(topic_ids, min(deadline.left, RUNNING_S))
+    return await cluster.wait_leaders_running(topic_ids, min(deadline.remaining_s, RUNNING_S))
 
 
-async def each(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
+async def map_concurrently(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
     """Run ``work`` for every item, at most ``TOGETHER`` at once; the results are in the items' order."""
     results: list[Any] = [None] * len(items)
-    rest = paced(enumerate(items))
+    rest = iter_yielding(enumerate(items))
 
-    async def worker() -> None:
+    async def process_items() -> None:
         async for at, item in rest:
             results[at] = await work(item)
 
-    await asyncio.gather(*(worker() for _ in range(min(TOGETHER, len(items)))))
+    await asyncio.gather(*(process_items() for _ in range(min(TOGETHER, len(items)))))
     return results
 
 
-async def each_once(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
-    """``each`` for work that only reads. Equal items share one result, so a large result takes its memory once."""
-    keys = [msgspec.msgpack.encode(item) if isinstance(item, msgspec.Struct) else item async for item in paced(items)]
-    distinct = {key: item async for key, item in paced(zip(keys, items, strict=True))}
-    results = await each(list(distinct.values()), work)
-    found = {key: result async for key, result in paced(zip(distinct, results, strict=True))}
-    return [found[key] async for key in paced(keys)]
+async def map_deduplicated(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
+    """``map_concurrently`` for work that only reads. Equal items share one result, so a large result takes its memory once."""
+    keys = [
+        msgspec.msgpack.encode(item) if isinstance(item, msgspec.Struct) else item
+        async for item in iter_yielding(items)
+    ]
+    distinct = {key: item async for key, item in iter_yielding(zip(keys, items, strict=True))}
+    results = await map_concurrently(list(distinct.values()), work)
+    found = {key: result async for key, result in iter_yielding(zip(distinct, results, strict=True))}
+    return [found[key] async for key in iter_yielding(keys)]

@@ -10,8 +10,8 @@ from logeion.wire.errors import GroupIdNotFoundError, InvalidGroupIdError, Kafka
 from ... import messages as m
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import GROUP, NOT_ASKED
-from ..core.pace import paced
-from ..core.requests import Deadline, each, each_once
+from ..core.pace import iter_yielding
+from ..core.requests import Deadline, map_concurrently, map_deduplicated
 from ..port.connection import Exchange
 from .hidden_readers import find_hidden_readers
 from .routing import Groups
@@ -26,12 +26,12 @@ CLASSIC, CONSUMER, SHARE = "classic", "consumer", "share"
 CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1
 
 
-async def description(groups: Groups, group: str, group_type: str, deadline: Deadline) -> m.GroupDescribed:
+async def fetch_group_description(groups: Groups, group: str, group_type: str, deadline: Deadline) -> m.GroupDescribed:
     """The description of a group of this type; raises ``KafkaError`` if there is none."""
     if not group:
         raise InvalidGroupIdError("a group's id is empty")
     message = m.DescribeGroup(group=group)
-    described = await groups.ask_reader(group, message, m.GroupDescribed, deadline)
+    described = await groups.query_coordinator_or_index(group, message, m.GroupDescribed, deadline)
     if described.code:
         raise GroupIdNotFoundError(f"there is no group {group!r}")
     if described.group_type != group_type:
@@ -46,10 +46,10 @@ async def describe_groups(
     rights = exchange.connection.rights
     deadline = Deadline(TIMEOUT_S)
 
-    async def describe(group: str) -> apis.DescribedGroup:
-        operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
+    async def describe_group(group: str) -> apis.DescribedGroup:
+        operations = rights.authorized_operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
         try:
-            found = await description(groups, group, CLASSIC, deadline)
+            found = await fetch_group_description(groups, group, CLASSIC, deadline)
         except KafkaError as error:
             code = error.code
             if code == GroupIdNotFoundError.code and exchange.header.api_version < NOT_FOUND_SINCE:
@@ -75,12 +75,12 @@ async def describe_groups(
                     member_metadata=member.metadata,
                     member_assignment=member.assignment,
                 )
-                async for member in paced(found.members)
+                async for member in iter_yielding(found.members)
             ],
             authorized_operations=operations,
         )
 
-    return apis.DescribeGroupsResponse(groups=await each_once(request.groups, describe))
+    return apis.DescribeGroupsResponse(groups=await map_deduplicated(request.groups, describe_group))
 
 
 async def list_groups(
@@ -89,12 +89,12 @@ async def list_groups(
     """Handler of ListGroups: the groups of the offsets partitions this node leads, by state (KIP-518) and type."""
     deadline, rights = Deadline(TIMEOUT_S), exchange.connection.rights
     try:
-        entries = await groups.ask_all(m.ListGroups(), deadline)
+        entries = await groups.list_local_groups(m.ListGroups(), deadline)
         hidden = await find_hidden_readers(cluster, groups, rights, entries, request.hidden_readers_of, deadline)
     except KafkaError as error:
         return apis.ListGroupsResponse(error_code=error.code)
-    states = {state.lower() async for state in paced(request.states_filter)}
-    types = {kind.lower() async for kind in paced(request.types_filter)}
+    states = {state.lower() async for state in iter_yielding(request.states_filter)}
+    types = {kind.lower() async for kind in iter_yielding(request.types_filter)}
     return apis.ListGroupsResponse(
         hidden_readers=hidden,
         groups=[
@@ -105,7 +105,7 @@ async def list_groups(
                 group_type=group.group_type,
                 idle=group.idle and request.include_idle,
             )
-            async for group in paced(sorted(entries, key=lambda entry: entry.group))
+            async for group in iter_yielding(sorted(entries, key=lambda entry: entry.group))
             if (not states or group.state.lower() in states) and (not types or group.group_type in types)
         ],
     )
@@ -124,13 +124,15 @@ async def delete_groups(
     """
     deadline = Deadline(TIMEOUT_S)
 
-    async def delete(group: str) -> apis.DeletableGroupResult:
+    async def delete_group(group: str) -> apis.DeletableGroupResult:
         try:
             message = m.DescribeGroup(group=group)
-            described = await groups.ask_reader(group, message, m.GroupDescribed, deadline)
+            described = await groups.query_coordinator_or_index(group, message, m.GroupDescribed, deadline)
             code = described.code
             if not code:
-                code = (await groups.ask(group, m.DeleteGroup(group=group), m.GroupAnswered, DELETE_S)).code
+                code = (
+                    await groups.call_coordinator(group, m.DeleteGroup(group=group), m.GroupAnswered, DELETE_S)
+                ).code
             # Progress without a group is left by a deletion that failed half-way, or by clients that never joined.
             if code == GroupIdNotFoundError.code or (not code and described.group_type == SHARE):
                 await forget_progress(group, deadline)
@@ -138,17 +140,17 @@ async def delete_groups(
             code = error.code
         return apis.DeletableGroupResult(group_id=group, error_code=code)
 
-    return apis.DeleteGroupsResponse(results=await each(request.groups_names, delete))
+    return apis.DeleteGroupsResponse(results=await map_concurrently(request.groups_names, delete_group))
 
 
-async def described_assignment(partitions: Iterable[m.TopicPartitions]) -> apis.ConsumerGroupAssignment:
+async def describe_assignment(partitions: Iterable[m.TopicPartitions]) -> apis.ConsumerGroupAssignment:
     """A member's partitions in the description of its group."""
     return apis.ConsumerGroupAssignment(
         topic_partitions=[
             apis.ConsumerGroupTopicPartitions(
                 topic_id=topic.topic_id, topic_name=topic.name, partitions=topic.partitions
             )
-            async for topic in paced(partitions)
+            async for topic in iter_yielding(partitions)
         ]
     )
 
@@ -160,10 +162,10 @@ async def consumer_group_describe(
     rights = exchange.connection.rights
     deadline = Deadline(TIMEOUT_S)
 
-    async def describe(group: str) -> apis.ConsumerGroupDescribedGroup:
-        operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
+    async def describe_group(group: str) -> apis.ConsumerGroupDescribedGroup:
+        operations = rights.authorized_operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
         try:
-            found = await description(groups, group, CONSUMER, deadline)
+            found = await fetch_group_description(groups, group, CONSUMER, deadline)
         except KafkaError as error:
             return apis.ConsumerGroupDescribedGroup(group_id=group, error_code=error.code, error_message=str(error))
         return apis.ConsumerGroupDescribedGroup(
@@ -182,13 +184,13 @@ async def consumer_group_describe(
                     client_host=member.client_host,
                     subscribed_topic_names=member.subscribed_topics,
                     subscribed_topic_regex=member.subscribed_regex,
-                    assignment=await described_assignment(member.owned),
-                    target_assignment=await described_assignment(member.target),
+                    assignment=await describe_assignment(member.owned),
+                    target_assignment=await describe_assignment(member.target),
                     member_type=CLASSIC_MEMBER if member.classic else CONSUMER_MEMBER,
                 )
-                async for member in paced(found.members)
+                async for member in iter_yielding(found.members)
             ],
             authorized_operations=operations,
         )
 
-    return apis.ConsumerGroupDescribeResponse(groups=await each_once(request.group_ids, describe))
+    return apis.ConsumerGroupDescribeResponse(groups=await map_deduplicated(request.group_ids, describe_group))

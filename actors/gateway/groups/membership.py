@@ -13,8 +13,8 @@ from logeion.wire import apis, errors
 from ... import messages as m
 from ...messages.groups import TEXT_MAX
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import paced
-from ..core.requests import most_named
+from ..core.pace import iter_yielding
+from ..core.requests import max_items_per_request
 from ..port.connection import Connection, Exchange
 from .routing import Groups
 
@@ -41,19 +41,19 @@ ANSWER_S = 15.0
 SYNC_S = 3600.0
 
 
-def host_of(connection: Connection) -> str:
+def format_client_host(connection: Connection) -> str:
     """The client's address as Kafka shows it."""
     return f"/{connection.peer[0].removeprefix('::ffff:')}"
 
 
-def _check_group(group: str) -> None:
+def _check_group_id(group: str) -> None:
     if not group:
         raise errors.InvalidGroupIdError("a group's id is empty")
 
 
 def _check_count(cluster: ClusterView, count: int, what: str, most: int = 0) -> None:
     """The Coordinator decides a request in one step, in a worker that it shares with partitions."""
-    if count > (most := most or most_named(cluster.config)):
+    if count > (most := most or max_items_per_request(cluster.config)):
         error = errors.InvalidRequestError(f"{count} {what} in one request; {most} are allowed")
         # Most of these responses have no room for the cause.
         log.warning("a request about a group is refused: %s", error)
@@ -65,10 +65,10 @@ def _check_size(size: int, what: str) -> None:
         raise errors.UnknownServerError(f"{what} of {size} bytes cannot be stored; at most {MOST_BYTES} are allowed")
 
 
-def report_if_full(cluster: ClusterView, group: str, code: int, setting: str) -> None:
+def report_if_group_full(cluster: ClusterView, group: str, code: int, setting: str) -> None:
     """Report this limit on members if the answer to a join says that it is reached."""
     if code == errors.GroupMaxSizeReachedError.code:
-        cluster.limit_reports.refused(setting, f"{group[:200]!r} takes no more members")
+        cluster.limit_reports.report_refusal(setting, f"{group[:200]!r} takes no more members")
 
 
 async def join_group(
@@ -82,11 +82,11 @@ async def join_group(
         member_id=request.member_id,
         instance_id=request.group_instance_id,
         client_id=exchange.header.client_id or "",
-        client_host=host_of(exchange.connection),
+        client_host=format_client_host(exchange.connection),
         protocol_type=request.protocol_type,
         protocols=[
             m.GroupProtocol(name=protocol.name, metadata=bytes(protocol.metadata))
-            async for protocol in paced(request.protocols)
+            async for protocol in iter_yielding(request.protocols)
         ],
         session_timeout_ms=request.session_timeout_ms,
         rebalance_timeout_ms=rebalance_ms,
@@ -96,17 +96,17 @@ async def join_group(
     )
     timeout_s = max(rebalance_ms, request.session_timeout_ms, 0) / 1000 + SLACK_S
     try:
-        _check_group(request.group_id)
+        _check_group_id(request.group_id)
         _check_count(cluster, len(request.protocols), "protocols", MOST_PROTOCOLS)
         _check_size(
-            sum([len(protocol.name) + len(protocol.metadata) async for protocol in paced(request.protocols)]),
+            sum([len(protocol.name) + len(protocol.metadata) async for protocol in iter_yielding(request.protocols)]),
             "a member's metadata",
         )
-        joined = await groups.ask(request.group_id, message, m.GroupJoined, timeout_s)
+        joined = await groups.call_coordinator(request.group_id, message, m.GroupJoined, timeout_s)
     except errors.KafkaError as error:
         joined = m.GroupJoined(code=error.code, member_id=request.member_id)
     # A classic member may also join a group with the consumer protocol.
-    report_if_full(cluster, request.group_id, joined.code, "groups.max_size or groups.consumer_max_size")
+    report_if_group_full(cluster, request.group_id, joined.code, "groups.max_size or groups.consumer_max_size")
     return apis.JoinGroupResponse(
         error_code=joined.code,
         generation_id=joined.generation,
@@ -119,7 +119,7 @@ async def join_group(
             apis.JoinGroupResponseMember(
                 member_id=member.member_id, group_instance_id=member.instance_id, metadata=member.metadata
             )
-            async for member in paced(joined.members)
+            async for member in iter_yielding(joined.members)
         ],
     )
 
@@ -136,14 +136,17 @@ async def sync_group(
         protocol_type=request.protocol_type,
         protocol=request.protocol_name,
         assignments={
-            assignment.member_id: bytes(assignment.assignment) async for assignment in paced(request.assignments)
+            assignment.member_id: bytes(assignment.assignment)
+            async for assignment in iter_yielding(request.assignments)
         },
     )
     try:
-        _check_group(request.group_id)
+        _check_group_id(request.group_id)
         _check_count(cluster, len(request.assignments), "assignments")
-        _check_size(sum([len(assignment.assignment) async for assignment in paced(request.assignments)]), "assignments")
-        synced = await groups.ask(request.group_id, message, m.GroupSynced, SYNC_S)
+        _check_size(
+            sum([len(assignment.assignment) async for assignment in iter_yielding(request.assignments)]), "assignments"
+        )
+        synced = await groups.call_coordinator(request.group_id, message, m.GroupSynced, SYNC_S)
     except errors.KafkaError as error:
         synced = m.GroupSynced(code=error.code)
     return apis.SyncGroupResponse(
@@ -167,8 +170,8 @@ async def heartbeat(groups: Groups, exchange: Exchange, request: apis.HeartbeatR
         instance_id=request.group_instance_id,
     )
     try:
-        _check_group(request.group_id)
-        answer = await groups.ask(request.group_id, message, m.GroupAnswered, ANSWER_S)
+        _check_group_id(request.group_id)
+        answer = await groups.call_coordinator(request.group_id, message, m.GroupAnswered, ANSWER_S)
     except errors.CoordinatorLoadInProgressError:
         return apis.HeartbeatResponse()
     except errors.KafkaError as error:
@@ -188,22 +191,22 @@ async def leave_group(
                 instance_id=member.group_instance_id,
                 reason=(member.reason or "")[:TEXT_MAX],
             )
-            async for member in paced(request.members)
+            async for member in iter_yielding(request.members)
         ]
     else:
         leaving = [m.LeavingMember(member_id=request.member_id)]
     members: list[apis.MemberResponse] = []
     try:
-        _check_group(request.group_id)
+        _check_group_id(request.group_id)
         _check_count(cluster, len(leaving), "members")
-        for piece in await _pieces(leaving):
+        for piece in await _chunk_leaving_members(leaving):
             message = m.LeaveGroup(group=request.group_id, members=piece)
-            left = await groups.ask(request.group_id, message, m.GroupLeft, ANSWER_S)
+            left = await groups.call_coordinator(request.group_id, message, m.GroupLeft, ANSWER_S)
             members += [
                 apis.MemberResponse(
                     member_id=member.member_id, group_instance_id=member.instance_id, error_code=member.code
                 )
-                async for member in paced(left.members)
+                async for member in iter_yielding(left.members)
             ]
             if left.code:
                 break
@@ -214,11 +217,11 @@ async def leave_group(
     return apis.LeaveGroupResponse(error_code=left.code, members=members)
 
 
-async def _pieces(leaving: list[m.LeavingMember]) -> list[list[m.LeavingMember]]:
+async def _chunk_leaving_members(leaving: list[m.LeavingMember]) -> list[list[m.LeavingMember]]:
     """At least one piece. A message of many megabytes would hold up the Coordinator's whole worker."""
     pieces: list[list[m.LeavingMember]] = [[]]
     size = 0
-    async for member in paced(leaving):
+    async for member in iter_yielding(leaving):
         if size > LEAVING_CHARACTERS:
             pieces.append([])
             size = 0
@@ -230,7 +233,7 @@ async def _pieces(leaving: list[m.LeavingMember]) -> list[list[m.LeavingMember]]
 async def check_subscription(cluster: ClusterView, topics: list[str]) -> None:
     """Raises ``KafkaError`` if a member's topics could not be stored."""
     _check_count(cluster, len(topics), "topics")
-    _check_size(sum([len(name) async for name in paced(topics)]), "a subscription")
+    _check_size(sum([len(name) async for name in iter_yielding(topics)]), "a subscription")
 
 
 async def heartbeat_assignment(topics: list[m.TopicPartitions] | None) -> apis.ConsumerGroupHeartbeatAssignment | None:
@@ -240,7 +243,7 @@ async def heartbeat_assignment(topics: list[m.TopicPartitions] | None) -> apis.C
     return apis.ConsumerGroupHeartbeatAssignment(
         topic_partitions=[
             apis.ConsumerGroupHeartbeatTopicPartitions(topic_id=topic.topic_id, partitions=topic.partitions)
-            async for topic in paced(topics)
+            async for topic in iter_yielding(topics)
         ]
     )
 
@@ -256,7 +259,7 @@ async def consumer_group_heartbeat(
         member_id=request.member_id,
         member_epoch=request.member_epoch,
         client_id=exchange.header.client_id or "",
-        client_host=host_of(exchange.connection),
+        client_host=format_client_host(exchange.connection),
         instance_id=request.instance_id,
         rack_id=request.rack_id,
         principal=rights.principal,
@@ -268,20 +271,22 @@ async def consumer_group_heartbeat(
         if owned is None
         else [
             m.TopicPartitions(topic_id=topic.topic_id, partitions=list(topic.partitions))
-            async for topic in paced(owned)
+            async for topic in iter_yielding(owned)
         ],
     )
     try:
-        _check_group(request.group_id)
+        _check_group_id(request.group_id)
         if not request.member_id and exchange.header.api_version > 0:
             raise errors.InvalidRequestError("from version 1 on, a member must give its own id")
         await check_subscription(cluster, request.subscribed_topic_names or [])
-        _check_count(cluster, sum([len(topic.partitions) or 1 async for topic in paced(owned or ())]), "partitions")
-        answer = await groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
+        _check_count(
+            cluster, sum([len(topic.partitions) or 1 async for topic in iter_yielding(owned or ())]), "partitions"
+        )
+        answer = await groups.call_coordinator(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
     except errors.KafkaError as error:
         return apis.ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
     if answer.code:
-        report_if_full(cluster, request.group_id, answer.code, "groups.consumer_max_size")
+        report_if_group_full(cluster, request.group_id, answer.code, "groups.consumer_max_size")
         return apis.ConsumerGroupHeartbeatResponse(error_code=answer.code, error_message=answer.reason)
     return apis.ConsumerGroupHeartbeatResponse(
         member_id=answer.member_id,

@@ -12,8 +12,8 @@ from logeion.wire.copies import CLIENT_ID, MARK, RESTORE
 from ... import messages as m
 from ...metadata.image import Topic
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import paced
-from ..core.requests import Deadline, each_once, most_named
+from ..core.pace import iter_yielding
+from ..core.requests import Deadline, map_deduplicated, max_items_per_request
 from ..port.connection import Exchange
 from .routing import Groups
 
@@ -35,7 +35,7 @@ FETCHED_AT_ONCE = 1_000
 STALL_LIBRDKAFKA = (errors.NotCoordinatorError.code, errors.CoordinatorNotAvailableError.code)
 
 
-def _topic(cluster: ClusterView, name: str, topic_id: str, version: int) -> Topic:
+def _require_topic(cluster: ClusterView, name: str, topic_id: str, version: int) -> Topic:
     if version >= IDS_SINCE:
         topic = cluster.image.topic_by_id(topic_id)
         if topic is None:
@@ -69,9 +69,9 @@ class ValidOffsets:
     ) -> None:
         """Take the offsets of one topic. An invalid offset gets its error code at once."""
         try:
-            topic = _topic(self._cluster, name, topic_id, self._version)
+            topic = _require_topic(self._cluster, name, topic_id, self._version)
         except errors.KafkaError as error:
-            async for row in paced(rows):
+            async for row in iter_yielding(rows):
                 row.error_code = error.code
             return
         # A mirror moves back only offsets without a leader epoch. So each other commit in a copy gets the present one.
@@ -79,7 +79,7 @@ class ValidOffsets:
             "",
             RESTORE,
         )
-        async for row, partition in paced(zip(rows, partitions, strict=True)):
+        async for row, partition in iter_yielding(zip(rows, partitions, strict=True)):
             metadata = partition.committed_metadata or ""
             if partition.partition_index not in topic.partitions:
                 row.error_code = errors.UnknownTopicOrPartitionError.code
@@ -102,14 +102,14 @@ class ValidOffsets:
                     )
                 )
 
-    def checked(self, group: str) -> list[m.OffsetToCommit]:
+    def size_checked_offsets(self, group: str) -> list[m.OffsetToCommit]:
         """The valid offsets. Raises ``InvalidCommitOffsetSizeError`` if they do not fit into one batch."""
         # The key of each record has the group's id.
         if len(self._offsets) > MOST_OFFSETS or max(self._size, len(group.encode()) * len(self._offsets)) > MOST_BYTES:
             raise errors.InvalidCommitOffsetSizeError(f"{len(self._offsets)} offsets are too many for one commit")
         return self._offsets
 
-    def answer(self, code: int, codes: Sequence[int] = ()) -> None:
+    def set_error_codes(self, code: int, codes: Sequence[int] = ()) -> None:
         """Give all valid offsets this error code. If ``code`` is 0, each offset gets its own from ``codes``."""
         for row, error_code in zip(self._rows, [code] * len(self._rows) if code else codes, strict=True):
             row.error_code = error_code
@@ -122,10 +122,10 @@ async def offset_commit(
     version = exchange.header.api_version
     response = apis.OffsetCommitResponse(topics=[])
     commit = ValidOffsets(cluster, version, by_mirror=exchange.header.client_id == CLIENT_ID)
-    async for asked in paced(request.topics):
+    async for asked in iter_yielding(request.topics):
         rows = [
             apis.OffsetCommitResponsePartition(partition_index=partition.partition_index)
-            async for partition in paced(asked.partitions)
+            async for partition in iter_yielding(asked.partitions)
         ]
         response.topics.append(
             apis.OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=rows)
@@ -137,16 +137,16 @@ async def offset_commit(
             generation=request.generation_id_or_member_epoch,
             member_id=request.member_id,
             instance_id=request.group_instance_id,
-            offsets=commit.checked(request.group_id),
+            offsets=commit.size_checked_offsets(request.group_id),
         )
         # Sent even without a valid offset: a commit counts as the member's heartbeat, and the group may refuse it.
-        answer = await groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
+        answer = await groups.call_coordinator(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
         code = answer.code
         if code == errors.GroupIdNotFoundError.code and version < GROUP_MISSING_SINCE:
             code = errors.IllegalGenerationError.code
-        commit.answer(code, answer.codes)
+        commit.set_error_codes(code, answer.codes)
     except errors.KafkaError as error:
-        commit.answer(error.code)
+        commit.set_error_codes(error.code)
     return response
 
 
@@ -173,13 +173,13 @@ async def _fetch_response(
     deadline = Deadline(TIMEOUT_S)
     if version >= GROUPS_SINCE:
 
-        async def fetch(asked: apis.OffsetFetchRequestGroup) -> apis.OffsetFetchResponseGroup:
-            return await _fetch(cluster, groups, asked, version, deadline, request.require_stable)
+        async def fetch_group(asked: apis.OffsetFetchRequestGroup) -> apis.OffsetFetchResponseGroup:
+            return await _fetch_group_offsets(cluster, groups, asked, version, deadline, request.require_stable)
 
-        return apis.OffsetFetchResponse(groups=await each_once(request.groups, fetch))
+        return apis.OffsetFetchResponse(groups=await map_deduplicated(request.groups, fetch_group))
     message = m.FetchOffsets(group=request.group_id, partitions=None, require_stable=request.require_stable)
     try:
-        found = await _ask(cluster, groups, message, request.topics, deadline)
+        found = await _request_offsets_by_topic(cluster, groups, message, request.topics, deadline)
     except errors.KafkaError as error:
         return apis.OffsetFetchResponse(
             error_code=error.code,
@@ -191,10 +191,10 @@ async def _fetch_response(
                         apis.OffsetFetchResponsePartition(
                             partition_index=number, committed_offset=-1, error_code=error.code
                         )
-                        async for number in paced(topic.partition_indexes)
+                        async for number in iter_yielding(topic.partition_indexes)
                     ],
                 )
-                async for topic in paced(request.topics or [])
+                async for topic in iter_yielding(request.topics or [])
             ],
         )
     return apis.OffsetFetchResponse(
@@ -209,39 +209,39 @@ async def _fetch_response(
                         metadata=offset.metadata,
                         error_code=offset.code,
                     )
-                    async for offset in paced(offsets)
+                    async for offset in iter_yielding(offsets)
                 ],
             )
-            async for name, offsets in paced(found.items())
+            async for name, offsets in iter_yielding(found.items())
         ]
     )
 
 
-async def _ask(
+async def _request_offsets_by_topic(
     cluster: ClusterView, groups: Groups, message: m.FetchOffsets, topics: Sequence[Named] | None, deadline: Deadline
 ) -> dict[str, list[m.OffsetToCommit]]:
     """The offsets of these topics, or of all. Raises ``KafkaError``, also for an error code in the answer."""
     wanted = [
         (topic.name, number)
-        async for topic in paced(topics or ())
+        async for topic in iter_yielding(topics or ())
         if topic.name
-        async for number in paced(topic.partition_indexes)
+        async for number in iter_yielding(topic.partition_indexes)
     ]
-    characters = sum([len(name) async for name, _ in paced(wanted)])
-    if len(wanted) > most_named(cluster.config) or characters > MOST_BYTES:
+    characters = sum([len(name) async for name, _ in iter_yielding(wanted)])
+    if len(wanted) > max_items_per_request(cluster.config) or characters > MOST_BYTES:
         raise errors.InvalidRequestError(f"{len(wanted)} partitions of one group are too many, or their names too long")
     found: dict[str, list[m.OffsetToCommit]] = {}
     for at in range(0, len(wanted) or 1, FETCHED_AT_ONCE):
         piece = message if topics is None else replace(message, partitions=wanted[at : at + FETCHED_AT_ONCE])
-        answer = await groups.positions(piece, deadline)
+        answer = await groups.fetch_committed_offsets(piece, deadline)
         if answer.code:
             raise errors.for_code(answer.code)(f"the offsets of {message.group}")
-        async for offset in paced(answer.offsets):
+        async for offset in iter_yielding(answer.offsets):
             found.setdefault(offset.topic, []).append(offset)
     return found
 
 
-async def _fetch(
+async def _fetch_group_offsets(
     cluster: ClusterView,
     groups: Groups,
     asked: apis.OffsetFetchRequestGroup,
@@ -257,9 +257,11 @@ async def _fetch(
     unknown: list[apis.OffsetFetchResponseTopics] = []
     if asked.topics is not None and version >= IDS_SINCE:
         topics = []
-        async for asked_topic in paced(asked.topics):
+        async for asked_topic in iter_yielding(asked.topics):
             try:
-                topics.append(replace(asked_topic, name=_topic(cluster, "", asked_topic.topic_id, version).name))
+                topics.append(
+                    replace(asked_topic, name=_require_topic(cluster, "", asked_topic.topic_id, version).name)
+                )
             except errors.UnknownTopicIdError as error:
                 unknown.append(
                     apis.OffsetFetchResponseTopics(
@@ -268,7 +270,7 @@ async def _fetch(
                             apis.OffsetFetchResponsePartitions(
                                 partition_index=number, committed_offset=-1, error_code=error.code
                             )
-                            async for number in paced(asked_topic.partition_indexes)
+                            async for number in iter_yielding(asked_topic.partition_indexes)
                         ],
                     )
                 )
@@ -280,10 +282,12 @@ async def _fetch(
         require_stable=require_stable,
     )
     try:
-        found = await _ask(cluster, groups, message, topics, deadline)
+        found = await _request_offsets_by_topic(cluster, groups, message, topics, deadline)
     except errors.KafkaError as error:
         return apis.OffsetFetchResponseGroup(group_id=asked.group_id, topics=[], error_code=error.code)
-    ids = {name: topic.topic_id async for name in paced(found) if (topic := cluster.image.topic(name)) is not None}
+    ids = {
+        name: topic.topic_id async for name in iter_yielding(found) if (topic := cluster.image.topic(name)) is not None
+    }
     return apis.OffsetFetchResponseGroup(
         group_id=asked.group_id,
         topics=[
@@ -298,10 +302,10 @@ async def _fetch(
                         metadata=offset.metadata,
                         error_code=offset.code,
                     )
-                    async for offset in paced(offsets)
+                    async for offset in iter_yielding(offsets)
                 ],
             )
-            async for name, offsets in paced(found.items())
+            async for name, offsets in iter_yielding(found.items())
             if version < IDS_SINCE or name in ids
         ]
         + unknown,
@@ -316,14 +320,14 @@ async def offset_delete(
     response = apis.OffsetDeleteResponse(topics=[])
     wanted: list[tuple[str, int]] = []
     places: list[apis.OffsetDeleteResponsePartition] = []
-    async for asked in paced(request.topics):
+    async for asked in iter_yielding(request.topics):
         topic = cluster.image.topic(asked.name)
         rows = [
             apis.OffsetDeleteResponsePartition(partition_index=partition.partition_index)
-            async for partition in paced(asked.partitions)
+            async for partition in iter_yielding(asked.partitions)
         ]
         response.topics.append(apis.OffsetDeleteResponseTopic(name=asked.name, partitions=rows))
-        async for row in paced(rows):
+        async for row in iter_yielding(rows):
             if topic is None or row.partition_index not in topic.partitions:
                 row.error_code = errors.UnknownTopicOrPartitionError.code
             else:
@@ -332,17 +336,17 @@ async def offset_delete(
     try:
         if len(wanted) > MOST_OFFSETS:
             raise errors.InvalidCommitOffsetSizeError(f"{len(wanted)} offsets are too many for one request")
-        described = await groups.ask_reader(
+        described = await groups.query_coordinator_or_index(
             request.group_id, m.DescribeGroup(group=request.group_id), m.GroupDescribed, deadline
         )
         if described.code == errors.GroupIdNotFoundError.code:
             raise errors.GroupIdNotFoundError(f"there is no group {request.group_id!r}")
         message = m.DeleteOffsets(group=request.group_id, partitions=wanted)
-        answer = await groups.ask(request.group_id, message, m.OffsetsDeleted, COMMIT_S)
+        answer = await groups.call_coordinator(request.group_id, message, m.OffsetsDeleted, COMMIT_S)
     except errors.KafkaError as error:
         return apis.OffsetDeleteResponse(error_code=error.code)
     if answer.code:
         return apis.OffsetDeleteResponse(error_code=answer.code)
-    async for row, code in paced(zip(places, answer.codes, strict=True)):
+    async for row, code in iter_yielding(zip(places, answer.codes, strict=True)):
         row.error_code = code
     return response

@@ -26,8 +26,8 @@ from ...lanes.pool import LanePool
 from ...rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket
 from ...runtime.cluster.waiters import Waiters
 from ..core.coordinator_topic import CoordinatorTopic
-from ..core.lane_errors import COORDINATOR, as_kafka, checked
-from ..core.requests import Deadline, each
+from ..core.lane_errors import COORDINATOR, check_reply_type, to_kafka_error
+from ..core.requests import Deadline, map_concurrently
 
 if TYPE_CHECKING:
     from ...metadata.image import Key
@@ -91,55 +91,55 @@ class Groups(CoordinatorTopic):
         self._waiting = 0
 
     @cached_property
-    def _starts(self) -> Waiters:
+    def _start_waiters(self) -> Waiters:
         return Waiters(self._cluster.loop)
 
     @cached_property
-    def _pool(self) -> LanePool[Site]:
-        return LanePool(self._cluster.loop, self._dial, on_closed=self._closed)
+    def _lane_pool(self) -> LanePool[Site]:
+        return LanePool(self._cluster.loop, self._dial, on_closed=self._on_lane_closed)
 
     @property
-    def running(self) -> list[str]:
+    def running_groups(self) -> list[str]:
         """The groups whose Coordinator is known to run here."""
         return [key for key in self._sites if isinstance(key, str)]
 
     # What Node says
 
-    def node_said(self, message: m.AnyMessage) -> None:
+    def on_node_message(self, message: m.AnyMessage) -> None:
         """Learn from Node which Coordinators and group indexes run, and which have ended."""
         match message:
             case m.CoordinatorRunning(group=group):
                 self._failed.pop(group, None)
-                self._arrived(group, message.incarnation, coordinator_socket(group))
-                self._starts.changed([group])
+                self._on_actor_started(group, message.incarnation, coordinator_socket(group))
+                self._start_waiters.notify_changed([group])
             case m.CoordinatorStopped(group=group):
-                self._ended(group, message.incarnation)
+                self._on_actor_ended(group, message.incarnation)
                 if message.cause:
                     self._failed[group] = message.cause
-                    self._starts.changed([group])
+                    self._start_waiters.notify_changed([group])
             case m.IndexRunning():
                 key = (message.topic_id, message.partition)
-                self._arrived(key, message.incarnation, index_socket(*key))
+                self._on_actor_started(key, message.incarnation, index_socket(*key))
             case m.IndexStopped():
-                self._ended((message.topic_id, message.partition), message.incarnation)
-        self._cluster.changed()
+                self._on_actor_ended((message.topic_id, message.partition), message.incarnation)
+        self._cluster.notify_changed()
 
-    def _arrived(self, key: str | Key, incarnation: int, name: str) -> None:
-        self._ended(key, incarnation - 1)
+    def _on_actor_started(self, key: str | Key, incarnation: int, name: str) -> None:
+        self._on_actor_ended(key, incarnation - 1)
         self._sites.setdefault(key, Site(key, incarnation, socket_path(self._run_dir, name)))
 
-    def _ended(self, key: str | Key, incarnation: int) -> None:
+    def _on_actor_ended(self, key: str | Key, incarnation: int) -> None:
         """This incarnation and all before it have ended: close the lane, after its last answers."""
         site = self._sites.get(key)
         if site is not None and site.incarnation <= incarnation:
             del self._sites[key]
             site.leaving = True
-            self._pool.retire(site, "this coordinator has ended")
+            self._lane_pool.close_when_drained(site, "this coordinator has ended")
 
-    async def _lane(self, site: Site | None) -> Lane | None:
+    async def _get_or_dial_lane(self, site: Site | None) -> Lane | None:
         """The lane to this actor, dialled if need be; None if there is no actor, or it does not answer."""
         try:
-            return None if site is None else self._pool.get(site) or await self._pool.lane(site)
+            return None if site is None else self._lane_pool.get(site) or await self._lane_pool.wait_for_lane(site)
         except LaneError:
             return None
 
@@ -164,23 +164,23 @@ class Groups(CoordinatorTopic):
         lane.requests_max = PARKED_MAX
         return lane
 
-    def _closed(self, site: Site) -> None:
+    def _on_lane_closed(self, site: Site) -> None:
         """Forget a Coordinator whose lane has closed: most likely it has ended, and Node will name the next one."""
         if isinstance(site.key, str):
-            self._forget(site)
-        self._cluster.changed()
+            self._forget_site(site)
+        self._cluster.notify_changed()
 
-    def _forget(self, site: Site) -> None:
+    def _forget_site(self, site: Site) -> None:
         if self._sites.get(site.key) is site:
             del self._sites[site.key]
 
     def close(self) -> None:
         """Close all lanes."""
-        self._pool.close()
+        self._lane_pool.close()
 
     # Asking
 
-    async def ask(self, group: str, message: m.Message, expected: type[Reply], timeout_s: float) -> Reply:
+    async def call_coordinator(self, group: str, message: m.Message, expected: type[Reply], timeout_s: float) -> Reply:
         """The answer of the group's Coordinator, which is started if need be. Raises ``KafkaError``.
 
         If a Coordinator refuses the request because it is about to end, the next one is asked. If a Coordinator dies,
@@ -188,31 +188,31 @@ class Groups(CoordinatorTopic):
         """
         deadline = Deadline(START_S)
         while True:
-            site, lane = await self._coordinator(group, deadline)
+            site, lane = await self._connect_to_coordinator(group, deadline)
             try:
-                return checked(await self._request(lane, message, timeout_s), expected)
+                return check_reply_type(await self._request(lane, message, timeout_s), expected)
             except RefusedError as refused:
                 if refused.code != NotCoordinatorError.code:
-                    raise as_kafka(refused, COORDINATOR) from refused
+                    raise to_kafka_error(refused, COORDINATOR) from refused
                 site.leaving = True
             except LaneError as error:
-                raise as_kafka(error, COORDINATOR) from error
+                raise to_kafka_error(error, COORDINATOR) from error
 
     async def _request(self, lane: Lane, message: m.Message, timeout_s: float) -> m.AnyMessage:
         if isinstance(message, PROMPT):
             return await self._cluster.suspicion.request(lane, message, timeout_s=timeout_s)
         return await lane.request(message, timeout_s=timeout_s)
 
-    async def _coordinator(self, group: str, deadline: Deadline) -> tuple[Site, Lane]:
+    async def _connect_to_coordinator(self, group: str, deadline: Deadline) -> tuple[Site, Lane]:
         cluster = self._cluster
-        if (site := self._serving(group)) is not None and (lane := self._pool.get(site)) is not None:
+        if (site := self._running_coordinator(group)) is not None and (lane := self._lane_pool.get(site)) is not None:
             return site, lane
-        topic_id, partition = await self.home(group, deadline)
-        while deadline.left:
-            if (site := self._serving(group)) is not None:
-                if (lane := await self._lane(site)) is not None:
+        topic_id, partition = await self.local_partition_for(group, deadline)
+        while deadline.remaining_s:
+            if (site := self._running_coordinator(group)) is not None:
+                if (lane := await self._get_or_dial_lane(site)) is not None:
                     return site, lane
-                self._forget(site)
+                self._forget_site(site)
             self._failed.pop(group, None)
             cluster.tell_node(m.EnsureCoordinator(group=group, topic_id=topic_id, partition=partition))
             await self._wait_for_start(group, deadline)
@@ -225,32 +225,36 @@ class Groups(CoordinatorTopic):
         self._waiting += 1
         remind_s = max(REMIND_S, self._waiting / REMINDERS_PER_S)
         try:
-            await self._starts.wait(lambda: None if self._settled(group) else group, min(remind_s, deadline.left))
+            await self._start_waiters.wait(
+                lambda: None if self._has_started_or_failed(group) else group, min(remind_s, deadline.remaining_s)
+            )
         finally:
             self._waiting -= 1
 
-    def _settled(self, group: str) -> bool:
-        return group in self._failed or self._serving(group) is not None
+    def _has_started_or_failed(self, group: str) -> bool:
+        return group in self._failed or self._running_coordinator(group) is not None
 
-    def _serving(self, group: str) -> Site | None:
+    def _running_coordinator(self, group: str) -> Site | None:
         site = self._sites.get(group)
         return None if site is None or site.leaving else site
 
-    async def ask_reader(self, group: str, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
+    async def query_coordinator_or_index(
+        self, group: str, message: m.Message, expected: type[Reply], deadline: Deadline
+    ) -> Reply:
         """The answer to a reading request, from the group's Coordinator if one runs, otherwise from the group index."""
-        if (lane := await self._lane(self._serving(group))) is not None:
+        if (lane := await self._get_or_dial_lane(self._running_coordinator(group))) is not None:
             try:
-                return checked(await self._request(lane, message, deadline.left), expected)
+                return check_reply_type(await self._request(lane, message, deadline.remaining_s), expected)
             except RefusedError as refused:
                 if refused.code != NotCoordinatorError.code:
-                    raise as_kafka(refused, COORDINATOR) from refused
+                    raise to_kafka_error(refused, COORDINATOR) from refused
             except LaneClosed:
                 log.debug("the coordinator of %s has ended; the group index answers instead", group)
             except LaneError as error:
-                raise as_kafka(error, COORDINATOR) from error
-        return await self.ask_index(await self.home(group, deadline), message, expected, deadline)
+                raise to_kafka_error(error, COORDINATOR) from error
+        return await self.query_index(await self.local_partition_for(group, deadline), message, expected, deadline)
 
-    async def positions(self, message: m.FetchOffsets, deadline: Deadline) -> m.OffsetsFetched:
+    async def fetch_committed_offsets(self, message: m.FetchOffsets, deadline: Deadline) -> m.OffsetsFetched:
         """The group's committed offsets, with every commit that was acknowledged before this call.
 
         A host that was paused or cut off still acts as coordinator, while another one acknowledges commits. So after
@@ -261,50 +265,50 @@ class Groups(CoordinatorTopic):
         """
         while True:
             began = self._cluster.loop.time()
-            epoch = await self._epoch(message.group, deadline)
-            answer = await self._read_positions(message, deadline)
-            if not await self._cluster.confirmation.confirm(deadline.left, began=began):
+            epoch = await self._coordinator_epoch(message.group, deadline)
+            answer = await self._read_offsets_once(message, deadline)
+            if not await self._cluster.confirmation.confirm(deadline.remaining_s, began=began):
                 raise CoordinatorNotAvailableError("this node cannot confirm that it still coordinates the group")
-            if await self._epoch(message.group, deadline) == epoch:
+            if await self._coordinator_epoch(message.group, deadline) == epoch:
                 return answer
-            if not deadline.left:
+            if not deadline.remaining_s:
                 raise CoordinatorLoadInProgressError("the group's partition has restarted")
 
-    async def _read_positions(self, message: m.FetchOffsets, deadline: Deadline) -> m.OffsetsFetched:
+    async def _read_offsets_once(self, message: m.FetchOffsets, deadline: Deadline) -> m.OffsetsFetched:
         """One read. After a timeout the client is told to ask again here, unless this node may be cut off."""
         try:
             if message.member_id is not None and message.member_epoch >= 0:
-                return await self.ask(message.group, message, m.OffsetsFetched, deadline.left)
-            return await self.ask_reader(message.group, message, m.OffsetsFetched, deadline)
+                return await self.call_coordinator(message.group, message, m.OffsetsFetched, deadline.remaining_s)
+            return await self.query_coordinator_or_index(message.group, message, m.OffsetsFetched, deadline)
         except CoordinatorNotAvailableError as error:
             if isinstance(error.__cause__, LaneTimeout) and await self._cluster.confirmation.confirm(CONFIRM_S):
                 raise CoordinatorLoadInProgressError("the coordinator did not answer in time") from error
             raise
 
-    async def _epoch(self, group: str, deadline: Deadline) -> int:
-        state = self._cluster.image.partition(*await self.home(group, deadline))
+    async def _coordinator_epoch(self, group: str, deadline: Deadline) -> int:
+        state = self._cluster.image.partition(*await self.local_partition_for(group, deadline))
         return -1 if state is None else state.leader_epoch
 
-    async def ask_index(self, key: Key, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
+    async def query_index(self, key: Key, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
         """The answer of this partition's group index; waits while the index restarts. Raises ``KafkaError``."""
-        while deadline.left:
-            if not await self._cluster.wait_until(lambda: key in self._sites, deadline.left):
+        while deadline.remaining_s:
+            if not await self._cluster.wait_until(lambda: key in self._sites, deadline.remaining_s):
                 break
             if (site := self._sites.get(key)) is None:
                 continue  # the index has ended again
-            lane = await self._lane(site)
+            lane = await self._get_or_dial_lane(site)
             if lane is None:
                 await asyncio.sleep(RETRY_S)
                 continue
             try:
-                return checked(await self._request(lane, message, max(0.05, deadline.left)), expected)
+                return check_reply_type(await self._request(lane, message, max(0.05, deadline.remaining_s)), expected)
             except LaneClosed:
                 continue
             except LaneError as error:
-                raise as_kafka(error, COORDINATOR) from error
+                raise to_kafka_error(error, COORDINATOR) from error
         raise CoordinatorLoadInProgressError("the group index is starting")
 
-    async def ask_all(self, message: m.ListGroups, deadline: Deadline) -> list[m.GroupEntry]:
+    async def list_local_groups(self, message: m.ListGroups, deadline: Deadline) -> list[m.GroupEntry]:
         """Every group of this node's offsets partitions, from the indexes; running Coordinators have newer entries."""
         topic = self._cluster.image.topic(OFFSETS_TOPIC)
         if topic is None:
@@ -313,26 +317,26 @@ class Groups(CoordinatorTopic):
         keys = [
             (topic.topic_id, partition)
             for partition in topic.partitions
-            if not cluster.leader_code(topic.topic_id, partition)
+            if not cluster.leader_error_code(topic.topic_id, partition)
         ]
         entries: dict[str, m.GroupEntry] = {}
         for key in keys:
             page: m.ListGroups | None = message
             while page is not None:
-                listed = await self.ask_index(key, page, m.GroupsListed, deadline)
+                listed = await self.query_index(key, page, m.GroupsListed, deadline)
                 entries.update((entry.group, entry) for entry in listed.groups)
                 page = m.ListGroups(after=listed.groups[-1].group) if listed.more else None
 
-        async def ask_one(group: str) -> None:
-            if (lane := await self._lane(self._serving(group))) is None:
+        async def refresh_group_entry(group: str) -> None:
+            if (lane := await self._get_or_dial_lane(self._running_coordinator(group))) is None:
                 return
             try:
-                reply = await self._request(lane, message, max(0.05, deadline.left))
+                reply = await self._request(lane, message, max(0.05, deadline.remaining_s))
             except LaneError:
                 return  # the entry of the index stays
             if isinstance(reply, m.GroupsListed):
                 entries.pop(group, None)
                 entries.update((entry.group, entry) for entry in reply.groups)
 
-        await each(self.running, ask_one)
+        await map_concurrently(self.running_groups, refresh_group_entry)
         return list(entries.values())

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from logeion.host import prepare_stream
+from logeion.host import configure_stream_socket
 from logeion.wire.apis import APIS
 from logeion.wire.codec import (
     API_VERSIONS,
@@ -28,14 +28,14 @@ from logeion.wire.errors import LogeionError, WireError
 
 from ...component import Component
 from ...lanes.new_connection import NewConnection
-from ...lanes.tls import cause_of, listener_context
+from ...lanes.tls import format_tls_error, listener_context
 from ...settings.listeners import ANONYMOUS, Listener
 from .connection import Clients
 from .identities import Identities
 from .sasl_session import AUTHENTICATE, HANDSHAKE, MESSAGE_MAX, REFUSAL_DELAY_S, SaslSession
-from .subjects import subject_of, user_of
-from .versions import names_librdkafka, versions_of
-from .wrong_protocol import TLS, recognise
+from .subjects import certificate_subject, map_subject_to_user
+from .versions import gateway_versions_response, is_from_librdkafka
+from .wrong_protocol import TLS, detect_foreign_protocol
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -72,16 +72,16 @@ class Applicant:
         self._identities = identities
         self._listener = listener
 
-    async def prove(self) -> bool:
+    async def run_handshakes(self) -> bool:
         """Whether the client has passed all handshakes of its listener."""
         most_ms = self._cluster.config.limits.handshake_ms
         try:
             async with asyncio.timeout(most_ms / 1000):
-                prepare_stream(self.connection.sock, 0)
+                configure_stream_socket(self.connection.sock, 0)
                 if self._listener.uses_tls:
-                    await self._tls()
+                    await self._run_tls_handshake()
                 if self._listener.uses_sasl:
-                    await self._sasl()
+                    await self._run_sasl_exchange()
                 else:
                     await self._read_certificate()
                 # This raises if the client has left meanwhile.
@@ -95,25 +95,25 @@ class Applicant:
         except WireError as error:
             self.complaint = f"the client sent a bad request before its authentication: {type(error).__name__}"
         except ssl.SSLError as error:
-            self.complaint = f"TLS failed: {cause_of(error)}"
+            self.complaint = f"TLS failed: {format_tls_error(error)}"
         except OSError:
             # Some clients hang up as soon as their token is refused.
             self._clients.failed_logins[self._listener.label] += bool(self.complaint)
             return False
         self._clients.failed_logins[self._listener.label] += 1
-        await self.connection.linger()
+        await self.connection.drain_before_close()
         return False
 
-    def _wrong_protocol(self, what: str) -> RefusalError:
+    def _wrong_protocol_error(self, what: str) -> RefusalError:
         return RefusalError(f"{what}: set the client's security.protocol to {self._listener.protocol}")
 
-    async def _tls(self) -> None:
+    async def _run_tls_handshake(self) -> None:
         # OpenSSL's buffers are taken only for a client that begins a handshake.
         first = await self.connection.peek()
         if not first:
             raise ConnectionResetError("the client sent nothing")
         if not first.startswith(_TLS_HANDSHAKE):
-            raise self._wrong_protocol("the client does not use TLS")
+            raise self._wrong_protocol_error("the client does not use TLS")
         context = listener_context(self._cluster.config, self._listener)
         await self.connection.begin_tls(context, thread=self._identities.first_thread)
 
@@ -123,24 +123,26 @@ class Applicant:
         if certificate is None:
             return
         try:
-            subject = await self._cluster.loop.run_in_executor(self._identities.first_thread, subject_of, certificate)
+            subject = await self._cluster.loop.run_in_executor(
+                self._identities.first_thread, certificate_subject, certificate
+            )
         except ValueError as error:
             raise RefusalError(f"the subject of the client's certificate cannot be read: {error}") from error
-        user = user_of(self._identities.rules, subject)
+        user = map_subject_to_user(self._identities.rules, subject)
         if not user:
             raise RefusalError(f"tls.principal_rules give no user for the client's certificate: {subject!r}")
         self.principal = f"User:{user}"
 
-    async def _sasl(self) -> None:
+    async def _run_sasl_exchange(self) -> None:
         session = SaslSession(self._cluster, self._identities, self._listener)
         handshake: RequestHeader | None = None
         for _ in range(REQUESTS_MAX):
-            frame = await self._frame(GREETING_MAX if handshake is None else MESSAGE_MAX)
+            frame = await self._read_frame(GREETING_MAX if handshake is None else MESSAGE_MAX)
             if handshake is not None and handshake.api_version == 0:
-                await self._answer_bare(session, frame)
+                await self._answer_raw_sasl_token(session, frame)
             else:
                 header = parse_header(frame)
-                await self.connection.write(b"".join(await self._answer(session, header, frame)))
+                await self.connection.write(b"".join(await self._answer_handshake_request(session, header, frame)))
                 handshake = header if header.api_key == HANDSHAKE else handshake
             self.complaint = session.bad_token
             if session.failure:
@@ -148,36 +150,36 @@ class Applicant:
                 await asyncio.sleep(REFUSAL_DELAY_S)
                 raise RefusalError(session.failure)
             if session.user:
-                self.principal, self.session = f"User:{session.user}", session if session.expires else None
+                self.principal, self.session = f"User:{session.user}", session if session.has_expiry else None
                 return
         raise RefusalError(f"the client did not authenticate itself within {REQUESTS_MAX} requests")
 
-    async def _frame(self, most: int) -> bytes:
+    async def _read_frame(self, most: int) -> bytes:
         head = await self.connection.read(4)
         size = int.from_bytes(head)
         if size <= most:
             return await self.connection.read(size)
-        protocol = recognise(head)
+        protocol = detect_foreign_protocol(head)
         if protocol is None:
             raise RefusalError(f"a request before authentication is too large: {size} bytes, {most} are allowed")
         await self.connection.write(protocol.answer)
-        raise self._wrong_protocol("the client uses TLS") if protocol is TLS else RefusalError(protocol.what)
+        raise self._wrong_protocol_error("the client uses TLS") if protocol is TLS else RefusalError(protocol.what)
 
-    async def _answer(self, session: SaslSession, header: RequestHeader, frame: bytes) -> list[Any]:
+    async def _answer_handshake_request(self, session: SaslSession, header: RequestHeader, frame: bytes) -> list[Any]:
         key = header.api_key
         if key not in (API_VERSIONS, HANDSHAKE, AUTHENTICATE):
-            raise self._wrong_protocol("the client does not use SASL")
+            raise self._wrong_protocol_error("the client does not use SASL")
         if key == API_VERSIONS and not 0 <= header.api_version <= APIS[key].max_version:
             return unsupported_api_versions(header.correlation_id)
         request: Any = decode_request(header, memoryview(frame))
         if key == API_VERSIONS:
-            self.is_librdkafka = names_librdkafka(request)
-            return encode_response(header, versions_of(self._clients, header, request))
+            self.is_librdkafka = is_from_librdkafka(request)
+            return encode_response(header, gateway_versions_response(self._clients, header, request))
         if key == HANDSHAKE:
             return encode_response(header, session.handshake(request.mechanism))
         return encode_response(header, await session.authenticate(request.auth_bytes))
 
-    async def _answer_bare(self, session: SaslSession, message: bytes) -> None:
+    async def _answer_raw_sasl_token(self, session: SaslSession, message: bytes) -> None:
         """After version 0 of SaslHandshake, messages have only a length, and a refusal only closes the connection."""
         answer = (await session.authenticate(message)).auth_bytes
         if not session.failure:
@@ -201,38 +203,40 @@ class Authentication(Component):
         self._waiting: dict[str, dict[Applicant, asyncio.Task[bool]]] = {}
         self._count = 0
 
-    def take(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
+    def start_handshakes(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
         """Begin the handshakes. At this Gateway's share of the limit, the busiest address loses its oldest one."""
         config = self._cluster.config
         most = max(1, config.limits.handshakes // max(1, config.node.gateways))
         if self._count >= most:
             oldest, task = next(iter(max(self._waiting.values(), key=len).items()))
             oldest.complaint = f"more than {most} connections have not authenticated themselves (limits.handshakes)"
-            self._cluster.limit_reports.refused("limits.handshakes", f"a gateway has {most:,} unfinished handshakes")
-            self._forget(oldest)
+            self._cluster.limit_reports.report_refusal(
+                "limits.handshakes", f"a gateway has {most:,} unfinished handshakes"
+            )
+            self._remove_applicant(oldest)
             task.cancel()
         applicant = Applicant(self._clients, self._identities, listener, sock, peer)
-        task = self._waiting.setdefault(peer[0], {})[applicant] = self.spawn(self._prove(applicant))
+        task = self._waiting.setdefault(peer[0], {})[applicant] = self.spawn(self._authenticate(applicant))
         self._count += 1
-        task.add_done_callback(partial(self._ended, applicant))
+        task.add_done_callback(partial(self._on_handshakes_done, applicant))
 
-    async def _prove(self, applicant: Applicant) -> bool:
+    async def _authenticate(self, applicant: Applicant) -> bool:
         try:
-            return await applicant.prove()
+            return await applicant.run_handshakes()
         except Exception:
             # An error in one client's handshake must not end the Gateway of all clients.
             log.exception("the handshake with %s failed", applicant.peer[0])
             return False
 
-    def _forget(self, applicant: Applicant) -> None:
+    def _remove_applicant(self, applicant: Applicant) -> None:
         mates = self._waiting.get(applicant.peer[0], {})
         if mates.pop(applicant, None) is not None:
             self._count -= 1
             if not mates:
                 del self._waiting[applicant.peer[0]]
 
-    def _ended(self, applicant: Applicant, task: asyncio.Task[bool]) -> None:
-        self._forget(applicant)
+    def _on_handshakes_done(self, applicant: Applicant, task: asyncio.Task[bool]) -> None:
+        self._remove_applicant(applicant)
         if not task.cancelled() and task.result():
             self._on_admitted(applicant)
         else:

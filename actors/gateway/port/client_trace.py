@@ -5,18 +5,18 @@ from __future__ import annotations
 from logeion.wire.apis import APIS
 from logeion.wire.codec import RequestHeader
 
-from ...lanes.lane import introduction
+from ...lanes.lane import current_actor_hello
 from ...lanes.taps import taps
 from ...lanes.traces import TEXT_MAX
-from ...settings.addresses import show_address
+from ...settings.addresses import format_address
 
 
 def trace_client(kind: str, peer: tuple[str, int], header: RequestHeader, size: int) -> None:
     """Note a request (``in``) or its response (``out``)."""
-    trace = taps.traces.get(introduction().actor)
+    trace = taps.traces.get(current_actor_hello().actor)
     if trace is not None:
         name = APIS[header.api_key].name
         text = f"{name} v{header.api_version} client_id={(header.client_id or '')[:TEXT_MAX]}"
         # The size of a login or of a mirror would tell the length of its password.
         shown = 0 if name.startswith(("Sasl", "Mirrors")) else size
-        trace.add(kind, show_address(*peer), header.correlation_id, text, shown)
+        trace.add(kind, format_address(*peer), header.correlation_id, text, shown)

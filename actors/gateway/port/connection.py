@@ -41,13 +41,13 @@ from ...lanes.tasks import spawn
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import EVERYTHING, Permissions
 from ...settings.listeners import ANONYMOUS, Listener
-from ..core.pace import SMALL, begin_pace, finished
+from ..core.pace import SMALL, run_steps, start_time_slicing
 from .client_trace import trace_client
 from .load import Load
 from .node_limits import NodeLimits
 from .throttle import PRODUCE, Throttle
 from .turn_end import Responder, TurnEnd
-from .wrong_protocol import recognise
+from .wrong_protocol import detect_foreign_protocol
 
 if TYPE_CHECKING:
     from .sasl_session import SaslSession
@@ -99,7 +99,7 @@ class Exchange(FrameOwner):
         self._body: Any = None
         self._on_sent: Callable[[], object] | None = None
 
-    def answer(self, body: Any, on_sent: Callable[[], object] | None = None) -> None:
+    def send_response(self, body: Any, on_sent: Callable[[], object] | None = None) -> None:
         """Send this response after all earlier ones; nothing is sent if the connection is closed.
 
         ``on_sent`` is always called, once the file ranges in ``body`` are no longer needed.
@@ -110,24 +110,28 @@ class Exchange(FrameOwner):
             return
         self._body, self._on_sent = body, on_sent
         self.closed, self.on_closed = True, None
-        self.connection.answered(self, body)
+        self.connection.on_response_ready(self, body)
 
-    def drop(self) -> None:
+    def finish_without_response(self) -> None:
         """Finish this request without a response (Produce with acks=0)."""
-        self.answer(None)
+        self.send_response(None)
 
-    def encode(self) -> Generator[None, None, None]:
-        """Encode the response in steps, so that ``take`` finds a frame. Raises EncodeError."""
+    def encode_response_steps(self) -> Generator[None, None, None]:
+        """Encode the response in steps, so that ``pop_response_frame`` finds a frame. Raises EncodeError."""
         if self._body is not None and not isinstance(self._body, list):
             self._body = yield from encode_response_in_steps(self.header, self._body)
 
-    def take(self) -> tuple[list[Buffer], Callable[[], object] | None]:
+    def pop_response_frame(self) -> tuple[list[Buffer], Callable[[], object] | None]:
         """The response's frame (empty if there is none), and the function to call when it was sent.
 
         A body that is a list is an encoded frame already. Raises EncodeError, and then changes nothing.
         """
         header, body, on_sent = self.header, self._body, self._on_sent
-        frame = body.frame(header.api_version, header.correlation_id) if isinstance(body, QuickResponse) else None
+        frame = (
+            body.try_encode_frame(header.api_version, header.correlation_id)
+            if isinstance(body, QuickResponse)
+            else None
+        )
         if frame is None:
             frame = body or [] if body is None or isinstance(body, list) else encode_response(header, body)
         self._body = self._on_sent = None
@@ -139,16 +143,16 @@ class Exchange(FrameOwner):
             self._on_sent()
         elif self.on_closed is not None:
             self.on_closed()
-        self.release()
+        self.release_request_frame()
 
-    def release(self) -> None:
+    def release_request_frame(self) -> None:
         """Release the request's bytes."""
         self.frame.release()
         self.frame, self.request = _RELEASED, None
 
-    def frame_ended(self) -> None:
-        """The request's bytes are freed. A lane may have kept them beyond ``release``."""
-        self.connection.clients.load.less(self.size, self.in_reserve)
+    def on_frame_released(self) -> None:
+        """The request's bytes are freed. A lane may have kept them beyond ``release_request_frame``."""
+        self.connection.clients.load.release_request_bytes(self.size, self.in_reserve)
 
 
 # async def handle(exchange, request) -> response body (the class that ``APIS`` names); None closes the connection. A
@@ -160,7 +164,7 @@ QuickReader = Callable[[bytes, int, int, int], Any]
 
 
 class Direct:
-    """A handler without a task: ``call(exchange, request)`` ends in ``answer(body)`` or ``drop()``, now or later."""
+    """A handler without a task: ``call(exchange, request)`` ends in ``send_response(body)`` or ``finish_without_response()``, now or later."""
 
     def __init__(
         self, call: Callable[[Exchange, Any], object], in_steps: AsyncHandler, read: QuickReader | None = None
@@ -181,7 +185,7 @@ class Clients:
         # Is called with each connection that has closed.
         self.on_lost: Callable[[Connection], object] = lambda connection: None
         self.turn_end: TurnEnd = TurnEnd(cluster.loop)
-        self.load: Load = Load(cluster.config.memory().requests, cluster.limit_reports)
+        self.load: Load = Load(cluster.config.memory_budget().request_bytes, cluster.limit_reports)
         self.limits: NodeLimits = NodeLimits(cluster)
         self.failed_logins: dict[str, int] = {listener.label: 0 for listener in cluster.config.listeners.all()}
 
@@ -211,7 +215,7 @@ class Connection(Responder):
         # The address the client connected to and the client's own, as (host, port).
         self.local: tuple[str, int] = local or sock.getsockname()[:2]
         self.peer = peer
-        self.listener: Listener = cluster.config.listeners.at(self.local[1])
+        self.listener: Listener = cluster.config.listeners.listener_at_port(self.local[1])
         # The authenticated user, as ACLs name it. It is the same for the connection's whole life.
         self.principal: str = principal
         self.rights: Permissions = (
@@ -236,8 +240,8 @@ class Connection(Responder):
         self._unstarted = 0
         self._in_flight = 0
         self._frame_max = limits.frame_bytes
-        self._bytes_max = cluster.config.memory().requests_of_connection
-        self._memory_part: float = self._bytes_max / cluster.config.memory().requests
+        self._bytes_max = cluster.config.memory_budget().connection_request_bytes
+        self._memory_part: float = self._bytes_max / cluster.config.memory_budget().request_bytes
         self._waits_for_memory = False
         self._requests_max = limits.in_flight_requests
         self._task: asyncio.Task[None] | None = None
@@ -255,11 +259,11 @@ class Connection(Responder):
             cluster.loop,
             sock,
             header_size=PREFIX,
-            measure=self._measure,
+            measure=self._parse_frame_size,
             on_frame=self._on_frame,
-            on_closed=self._lost,
-            on_drained=self._proceed,
-            on_last=self._last,
+            on_closed=self._on_connection_lost,
+            on_drained=self._start_ready_requests,
+            on_last=self._on_client_eof,
             trusted=False,
         )
 
@@ -275,7 +279,7 @@ class Connection(Responder):
         return self.cluster.loop.time() if self._exchanges else max(self._stream.last_read, self.holds_locks_until)
 
     @property
-    def unanswered(self) -> int:
+    def pending_request_count(self) -> int:
         """How many requests wait for their responses."""
         return len(self._exchanges)
 
@@ -285,20 +289,20 @@ class Connection(Responder):
             self._write_responses()
             self._stream.close(reason)
 
-    def refuse(self, complaint: str) -> None:
+    def close_with_warning(self, complaint: str) -> None:
         """End the connection now, for a reason that the operator should see."""
         self.complaint = complaint
         self.close(complaint)
 
-    def _last(self) -> None:
+    def _on_client_eof(self) -> None:
         """The client has sent all. The end of this turn would come too late for the responses that are ready, and for
         a Produce with acks=0 behind them."""
-        self.send()
+        self.flush_responses()
         self._write_responses()
 
-    def _lost(self, reason: str) -> None:
+    def _on_connection_lost(self, reason: str) -> None:
         self.closed = True
-        self._load.forget(self._regulate)
+        self._load.remove_waiter(self._apply_backpressure)
         self.cluster.limit_reports.end_wait(self)
         log.debug("connection %s of %s closed: %s", self.peer, self.client_id, reason)
         exchanges = self._exchanges.copy()
@@ -315,10 +319,10 @@ class Connection(Responder):
 
     # In -------------------------------------------------------------------------------------------------------------
 
-    def _measure(self, head: bytes | memoryview) -> int:
+    def _parse_frame_size(self, head: bytes | memoryview) -> int:
         size = int32_at(head if isinstance(head, bytes) else head[:PREFIX].tobytes(), 0)
         if not SHORTEST <= size <= self._frame_max:
-            protocol = recognise(bytes(head[:PREFIX])) if not self._stream.frames else None
+            protocol = detect_foreign_protocol(bytes(head[:PREFIX])) if not self._stream.frames else None
             if protocol is not None:
                 self.complaint = protocol.what
                 self._stream.write([protocol.answer])
@@ -338,27 +342,29 @@ class Connection(Responder):
         except WireError as error:
             frame.release()
             unknown = isinstance(error, UnknownApiError | UnknownVersionError)
-            self.refuse(f"the client is too old or too new: {error}" if unknown else f"bad request: {error}")
+            self.close_with_warning(
+                f"the client is too old or too new: {error}" if unknown else f"bad request: {error}"
+            )
             return
         self.client_id = header.client_id
         if taps.on:
             trace_client("in", self.peer, header, size)
         exchange = Exchange(self, header, frame, size)
-        exchange.in_reserve = self._load.add(size)
+        exchange.in_reserve = self._load.add_request_bytes(size)
         frame.owner = exchange
         self._exchanges.append(exchange)
         self._unstarted += 1
         self._in_flight += size
-        self._proceed()
+        self._start_ready_requests()
 
-    def _proceed(self) -> None:
+    def _start_ready_requests(self) -> None:
         """Start every request whose turn it is."""
-        while self._unstarted and self._task is None and self._start_next():
+        while self._unstarted and self._task is None and self._start_next_request():
             pass
         if not self.closed:
-            self._regulate()
+            self._apply_backpressure()
 
-    def _regulate(self) -> None:
+    def _apply_backpressure(self) -> None:
         """Stop reading while too much is under way; otherwise read on."""
         at_limit = self._in_flight > self._bytes_max or len(self._exchanges) >= self._requests_max
         if at_limit != self._at_limit:
@@ -367,14 +373,14 @@ class Connection(Responder):
         busy = self._starting or at_limit
         if busy or self._stream.congested or (self._throttle is not None and self._throttle.paused):
             self._stream.pause_reading()
-        elif not self._load.lets_read(self._in_flight, self._memory_part):
+        elif not self._load.may_read(self._in_flight, self._memory_part):
             self._stream.pause_reading()
             self._waits_for_memory = True
-            self._load.wait(self._regulate)
+            self._load.add_waiter(self._apply_backpressure)
         else:
             if self._waits_for_memory:
                 self._waits_for_memory = False
-                self._load.forget(self._regulate)
+                self._load.remove_waiter(self._apply_backpressure)
             self._stream.resume_reading()
 
     def _report_limit(self) -> None:
@@ -386,39 +392,39 @@ class Connection(Responder):
         else:
             reports.begin_wait(self, "limits.in_flight_requests", "a connection has too many unanswered requests")
 
-    def _start_next(self) -> bool:
+    def _start_next_request(self) -> bool:
         exchange = self._exchanges[-self._unstarted]
         handler = self._handlers.get(exchange.header.api_key)
         if not isinstance(handler, Direct) and exchange is not self._exchanges[0]:
             return False
         if not self.cluster.image.security.quotas:
             self._throttle = None
-            self._start(exchange, handler)
+            self._start_request(exchange, handler)
             return True
-        throttle = self._throttle = self._throttle or Throttle(self, self.clients.limits, self._proceed)
-        if not throttle.admits(exchange.header):
+        throttle = self._throttle = self._throttle or Throttle(self, self.clients.limits, self._start_ready_requests)
+        if not throttle.try_admit_request(exchange.header):
             return False
-        throttle.timed(self._start, exchange, handler)
+        throttle.call_counting_cpu(self._start_request, exchange, handler)
         return True
 
-    def _start(self, exchange: Exchange, handler: AsyncHandler | Direct | None) -> None:
+    def _start_request(self, exchange: Exchange, handler: AsyncHandler | Direct | None) -> None:
         self._unstarted -= 1
         header = exchange.header
-        if self.sasl is not None and (objection := self.sasl.objection(header.api_key)):
-            self.refuse(objection)
+        if self.sasl is not None and (objection := self.sasl.refusal_reason(header.api_key)):
+            self.close_with_warning(objection)
             return
         if handler is None:
             self.close(f"API {header.api_key} is not served")
             return
-        if header.api_key == API_VERSIONS and not _known(header):
+        if header.api_key == API_VERSIONS and not _is_supported_version(header):
             self._stream.write(unsupported_api_versions(header.correlation_id))
-            self._finish(exchange)
+            self._finish_exchange(exchange)
             return
         if exchange.size > COPIED_MAX and header.api_key not in (PRODUCE, COPY_RECORDS):
             self._refuse_request(header, f"{exchange.size} bytes; {COPIED_MAX} are allowed")
             return
         try:
-            request = exchange.request = _small_request(exchange, handler)
+            request = exchange.request = _decode_request_if_small(exchange, handler)
         except WireError as error:
             self._refuse_request(header, error)
             return
@@ -427,48 +433,48 @@ class Connection(Responder):
             return
         if isinstance(handler, Direct) and request is not None:
             if self._throttle is not None:
-                self._throttle.started(header, request, exchange.size)
+                self._throttle.on_request_started(header, request, exchange.size)
             exchange.small = True
             handler.call(exchange, request)
             return
         self._starting = isinstance(handler, Direct)
-        self._task = self.cluster.loop.create_task(self._run(exchange, handler))
-        self._task.add_done_callback(self._handler_ended)
+        self._task = self.cluster.loop.create_task(self._run_async_handler(exchange, handler))
+        self._task.add_done_callback(self._on_handler_done)
 
-    def _handler_ended(self, task: asyncio.Task[None]) -> None:
+    def _on_handler_done(self, task: asyncio.Task[None]) -> None:
         """A bug in a handler ends only this connection. A client that retries must not end the gateway each time."""
         if task is self._task and not task.cancelled() and (error := task.exception()) is not None:
             log.error("the handler of a request from %s has failed", self.peer, exc_info=error)
             self.close("the request's handler has failed")
 
     def _refuse_request(self, header: RequestHeader, cause: object) -> None:
-        self.refuse(f"bad {APIS[header.api_key].name} request of version {header.api_version}: {cause}")
+        self.close_with_warning(f"bad {APIS[header.api_key].name} request of version {header.api_version}: {cause}")
 
-    def timing(self, work: Awaitable[Any]) -> Awaitable[Any]:
+    def with_cpu_accounting(self, work: Awaitable[Any]) -> Awaitable[Any]:
         """The same work, with its CPU time counted against the client's quota."""
-        return work if self._throttle is None else self._throttle.timing(work)
+        return work if self._throttle is None else self._throttle.await_counting_cpu(work)
 
-    async def _run(self, exchange: Exchange, handler: AsyncHandler | Direct) -> None:
-        begin_pace()
+    async def _run_async_handler(self, exchange: Exchange, handler: AsyncHandler | Direct) -> None:
+        start_time_slicing()
         if exchange.request is None:
             steps = decode_request_in_steps(exchange.header, exchange.frame.view[PREFIX:])
             try:
-                exchange.request = await self.timing(finished(steps))
+                exchange.request = await self.with_cpu_accounting(run_steps(steps))
             except WireError as error:
                 self._refuse_request(exchange.header, error)
                 return
         header = exchange.header
         if isinstance(handler, Direct):
             if self._throttle is not None:
-                self._throttle.started(header, exchange.request, exchange.size)
-            await self.timing(handler.in_steps(exchange, exchange.request))
+                self._throttle.on_request_started(header, exchange.request, exchange.size)
+            await self.with_cpu_accounting(handler.in_steps(exchange, exchange.request))
             self._task, self._starting = None, False
-            self._proceed()
+            self._start_ready_requests()
             return
         try:
-            body = await self.timing(handler(exchange, exchange.request))
+            body = await self.with_cpu_accounting(handler(exchange, exchange.request))
         except EncodeError as error:
-            self._cannot_answer(header, error)
+            self._on_encode_error(header, error)
             return
         except KafkaError as error:
             self.close(f"API {header.api_key} failed: {error}")
@@ -477,21 +483,21 @@ class Connection(Responder):
         if body is None:
             self.close(f"API {header.api_key} has no answer")
         else:
-            exchange.answer(body)
+            exchange.send_response(body)
 
     # Out ------------------------------------------------------------------------------------------------------------
 
-    def answered(self, exchange: Exchange, body: Any) -> None:
+    def on_response_ready(self, exchange: Exchange, body: Any) -> None:
         """This exchange has its answer. If it is the next in order, it is sent at the end of this turn."""
         if self._throttle is not None:
-            self._throttle.answered(exchange.header, body)
+            self._throttle.on_response_ready(exchange.header, body)
         if self._exchanges[0] is exchange:
-            self.clients.turn_end.send(self)
+            self.clients.turn_end.schedule_flush(self)
 
-    def send(self) -> None:
+    def flush_responses(self) -> None:
         """Send every response whose turn it is, and start the requests that have waited for that."""
         self._write_responses()
-        self._proceed()
+        self._start_ready_requests()
 
     def _write_responses(self) -> None:
         """Responses leave by one write, as far as none of them has file ranges."""
@@ -499,30 +505,30 @@ class Connection(Responder):
         buffers: list[Buffer] = []
         while exchanges and (exchange := exchanges[0]).closed and self._encoding is None:
             try:
-                if not exchange.small and not self._encode(exchange):
+                if not exchange.small and not self._start_encoding_response(exchange):
                     break
                 if throttle is None:
-                    response, on_sent = exchange.take()
+                    response, on_sent = exchange.pop_response_frame()
                 else:
-                    response, on_sent = throttle.timed(exchange.take)
+                    response, on_sent = throttle.call_counting_cpu(exchange.pop_response_frame)
             except EncodeError as error:
                 self._stream.write(buffers)
-                self._cannot_answer(exchange.header, error)
+                self._on_encode_error(exchange.header, error)
                 return
             if taps.on and response:
                 trace_client("out", self.peer, exchange.header, sum(map(len, response)))
             buffers += response
-            self._finish(exchange)
+            self._finish_exchange(exchange)
             if on_sent is not None:
                 self._stream.write(buffers, on_sent)
                 buffers = []
         if buffers:
             self._stream.write(buffers)
 
-    def _encode(self, exchange: Exchange) -> bool:
+    def _start_encoding_response(self, exchange: Exchange) -> bool:
         """Whether one step has encoded the response. If not, a task does the other steps."""
-        steps = exchange.encode()
-        if next(steps, True) if self._throttle is None else self._throttle.timed(next, steps, True):
+        steps = exchange.encode_response_steps()
+        if next(steps, True) if self._throttle is None else self._throttle.call_counting_cpu(next, steps, True):
             return True
         # Freeing a large request takes a step, and freeing its response another.
         exchange.request = None
@@ -530,27 +536,27 @@ class Connection(Responder):
         return False
 
     async def _encode_rest(self, header: RequestHeader, steps: Generator[None, None, None]) -> None:
-        begin_pace()
+        start_time_slicing()
         try:
-            await self.timing(finished(steps))
+            await self.with_cpu_accounting(run_steps(steps))
         except EncodeError as error:
-            self._cannot_answer(header, error)
+            self._on_encode_error(header, error)
             return
         self._encoding = None
-        self.send()
+        self.flush_responses()
 
-    def _cannot_answer(self, header: RequestHeader, error: EncodeError) -> None:
+    def _on_encode_error(self, header: RequestHeader, error: EncodeError) -> None:
         """An answer that is too large or does not fit its version ends only this connection, not the gateway."""
         log.error("no answer to API %d version %d: %s", header.api_key, header.api_version, error)
         self._stream.close("the answer cannot be encoded")
 
-    def _finish(self, exchange: Exchange) -> None:
+    def _finish_exchange(self, exchange: Exchange) -> None:
         self._exchanges.pop(0)
         self._in_flight -= exchange.size
-        exchange.release()
+        exchange.release_request_frame()
 
 
-def _small_request(exchange: Exchange, handler: AsyncHandler | Direct) -> Any:
+def _decode_request_if_small(exchange: Exchange, handler: AsyncHandler | Direct) -> Any:
     """The request; None if it is not small. Raises ``WireError``."""
     header, frame = exchange.header, exchange.frame
     # The quick reader copies the records, which pays only in a small frame.
@@ -571,6 +577,6 @@ def _is_served_while_cut_off(header: RequestHeader, request: Any) -> bool:
     return name in ("ApiVersions", "SaslHandshake", "SaslAuthenticate", "DescribeConfigs")
 
 
-def _known(header: RequestHeader) -> bool:
+def _is_supported_version(header: RequestHeader) -> bool:
     api = APIS[header.api_key]
     return api.min_version <= header.api_version <= api.max_version

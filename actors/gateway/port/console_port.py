@@ -29,12 +29,12 @@ class ConsolePort(Component):
         super().__init__(cluster.loop)
         self._on_client = on_client
         path = socket_path(cluster.data_dir / "run", m.CONSOLE)
-        self._acceptor = Acceptor(cluster.loop, path, self._accept, tls=cluster.system.tls())
+        self._acceptor = Acceptor(cluster.loop, path, self._accept, tls=cluster.system.cluster_tls())
 
     def _accept(self, sock: socket.socket, target: str) -> None:
-        self.spawn(self._greet(NewConnection(self.loop, sock)))
+        self.spawn(self._read_client_identity(NewConnection(self.loop, sock)))
 
-    async def _greet(self, connection: NewConnection) -> None:
+    async def _read_client_identity(self, connection: NewConnection) -> None:
         try:
             async with asyncio.timeout(GREETING_S):
                 size = int.from_bytes(await connection.read(4))

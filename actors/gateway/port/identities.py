@@ -26,11 +26,11 @@ class Identities:
         self._config = config
         listeners = config.listeners.all()
         for listener in listeners:
-            self._check(listener)
+            self._validate_listener(listener)
         self.rules: list[PrincipalRule] = parse_rules(config.tls.principal_rules)
         self.passwords: Passwords = Passwords(config.sasl.users_file)
         self.tokens: Tokens | None = None
-        if any(listener.uses_sasl and OAUTHBEARER in self.mechanisms(listener) for listener in listeners):
+        if any(listener.uses_sasl and OAUTHBEARER in self.sasl_mechanisms(listener) for listener in listeners):
             from . import tokens
 
             self.tokens = tokens.Tokens(config.sasl)
@@ -39,13 +39,13 @@ class Identities:
         self.first_thread: Executor = ThreadPoolExecutor(1, thread_name_prefix="handshakes")
         self.again_thread: Executor = ThreadPoolExecutor(1, thread_name_prefix="reauthentication")
 
-    def mechanisms(self, listener: Listener) -> Sequence[str]:
+    def sasl_mechanisms(self, listener: Listener) -> Sequence[str]:
         """The SASL mechanisms that this listener offers."""
         return listener.mechanisms or self._config.sasl.mechanisms
 
-    def _check(self, listener: Listener) -> None:
+    def _validate_listener(self, listener: Listener) -> None:
         tls, which = self._config.tls, f"the listener {listener.label}"
-        if listener.uses_sasl and not self.mechanisms(listener):
+        if listener.uses_sasl and not self.sasl_mechanisms(listener):
             raise ConfigError(f"{which} uses SASL, but sasl.mechanisms is empty")
         if not listener.uses_tls:
             return

@@ -12,10 +12,10 @@ from ...lanes.acceptor import ACCEPTS, accept_tcp
 from ...messages import ConsoleClient
 from ...runtime.cluster.permissions import EVERYTHING
 from ...runtime.output.log_limit import LogLimit
-from ...settings.addresses import show_address
+from ...settings.addresses import format_address
 from ...settings.listeners import ANONYMOUS, Listener
-from ...settings.resources import ip_of, limits_by_address
-from ..core.open_files import file_shares
+from ...settings.resources import normalize_ip, parse_per_ip_limits
+from ..core.open_files import open_file_budget
 from .connection import Clients, Connection
 from .node_limits import CONNECTIONS
 
@@ -48,64 +48,74 @@ class Port(Component):
         if cluster.config.listeners.secured:
             from . import authentication
 
-            self._authentication = authentication.Authentication(clients, self._admitted, self._left)
+            self._authentication = authentication.Authentication(
+                clients, self._on_client_authenticated, self._release_address_slot
+            )
         for sock in sockets:
-            listener = cluster.config.listeners.at(sock.getsockname()[1])
+            listener = cluster.config.listeners.listener_at_port(sock.getsockname()[1])
             most = ACCEPTS if listener.protocol == "PLAINTEXT" else SECURED_ACCEPTS
-            accept_tcp(self.loop, sock, partial(self._claim, listener), most)
+            accept_tcp(self.loop, sock, partial(self._claim_connection_slot, listener), most)
         self._idle_s = self._limits.idle_ms / 1000
         if self._idle_s:
-            self._sweeping = self.after(self._idle_s / 4, self._sweep)
+            self._sweeping = self.call_later(self._idle_s / 4, self._close_idle_connections)
 
     @property
     def addresses(self) -> list[str]:
         """Where clients can connect to the first listener, as ``host:port``."""
         listeners, bound = self._cluster.config.listeners, [sock.getsockname()[:2] for sock in self._sockets]
-        return [show_address(host, port) for host, port in bound if listeners.at(port) is listeners]
+        return [format_address(host, port) for host, port in bound if listeners.listener_at_port(port) is listeners]
 
-    def refuse(self, seconds: float, reason: str) -> None:
+    def refuse_connections_for(self, seconds: float, reason: str) -> None:
         """End every connection, and close new ones for this time."""
         self._refuses_until = self.loop.time() + seconds
         for connection in list(self.connections):
             connection.close(reason)
 
-    def _claim(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
+    def _claim_connection_slot(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
         host = peer[0]
-        most = self._limit_of_node()[1]
-        most_each = self._limit_of_address(host)[1]
-        if self._node.count(CONNECTIONS) >= most or self._node.count(host) >= most_each:
-            self._too_many(sock, host)
-        elif self.loop.time() < self._refuses_until or self._lacks_files() or self._too_fast(host):
+        most = self._node_connection_limit()[1]
+        most_each = self._address_connection_limit(host)[1]
+        if self._node.node_wide_count(CONNECTIONS) >= most or self._node.node_wide_count(host) >= most_each:
+            self._reject_over_limit(sock, host)
+        elif (
+            self.loop.time() < self._refuses_until
+            or self._lacks_file_descriptors()
+            or self._exceeds_connection_rate(host)
+        ):
             sock.close()
         else:
             self._held += 1
             # During its handshakes a client counts only for its address.
             limits = {host: most_each, CONNECTIONS: most} if listener.protocol == "PLAINTEXT" else {host: most_each}
-            self._node.claim(limits, partial(self._open, listener, sock, peer))
+            self._node.claim_slot(limits, partial(self._open_connection_if_granted, listener, sock, peer))
 
-    def _too_many(self, sock: socket.socket, host: str) -> None:
-        counts = self._node.count(CONNECTIONS), self._node.count(host)
-        if self._log_limit.due(host, "too many"):
+    def _reject_over_limit(self, sock: socket.socket, host: str) -> None:
+        counts = self._node.node_wide_count(CONNECTIONS), self._node.node_wide_count(host)
+        if self._log_limit.should_log(host, "too many"):
             log.warning("connection from %s refused: %d connections are open, %d from this address", host, *counts)
         self._report_limit(host)
         sock.close()
 
     def _report_limit(self, host: str) -> None:
         """Report the limit with less room. The claims of other Gateways may have taken the rest."""
-        of_node, of_address = self._limit_of_node(), self._limit_of_address(host)
-        node_is_fuller = of_node[1] - self._node.count(CONNECTIONS) <= of_address[1] - self._node.count(host)
+        of_node, of_address = self._node_connection_limit(), self._address_connection_limit(host)
+        node_is_fuller = of_node[1] - self._node.node_wide_count(CONNECTIONS) <= of_address[
+            1
+        ] - self._node.node_wide_count(host)
         setting, most = of_node if node_is_fuller else of_address
-        self._cluster.limit_reports.refused(setting, f"the limit is {most:,}, so a connection from {host} was refused")
+        self._cluster.limit_reports.report_refusal(
+            setting, f"the limit is {most:,}, so a connection from {host} was refused"
+        )
 
-    def _lacks_files(self) -> bool:
+    def _lacks_file_descriptors(self) -> bool:
         """Whether a further connection would take a file that logs and connected clients may need."""
         # The limit is read each time, because ``prlimit`` changes it while the process runs.
-        shares = file_shares()
+        shares = open_file_budget()
         if self._held < shares.connections:
             return False
         cause = f"{shares.limit:,} files allow a gateway {shares.connections:,} connections"
-        self._cluster.limit_reports.refused("the limit on open files (LimitNOFILE, ulimit -n)", cause)
-        if self._log_limit.due("", "open files"):
+        self._cluster.limit_reports.report_refusal("the limit on open files (LimitNOFILE, ulimit -n)", cause)
+        if self._log_limit.should_log("", "open files"):
             log.warning(
                 "new connections are refused: this gateway has %d, the most that its limit of %d open files allows; "
                 "raise the hard limit (LimitNOFILE in systemd, --ulimit in Docker), and restart the node",
@@ -114,81 +124,87 @@ class Port(Component):
             )
         return True
 
-    def _open(self, listener: Listener, sock: socket.socket, peer: tuple[str, int], granted: bool) -> None:
+    def _open_connection_if_granted(
+        self, listener: Listener, sock: socket.socket, peer: tuple[str, int], granted: bool
+    ) -> None:
         if not granted:
             self._held -= 1
-            self._too_many(sock, peer[0])
+            self._reject_over_limit(sock, peer[0])
         elif listener.protocol == "PLAINTEXT":
-            self.connections.add(Connection(self._clients, sock, peer, self._ended))
+            self.connections.add(Connection(self._clients, sock, peer, self._on_connection_closed))
         else:
             assert self._authentication is not None
-            self._authentication.take(listener, sock, peer)
+            self._authentication.start_handshakes(listener, sock, peer)
 
-    def _admitted(self, client: Applicant) -> None:
-        most = self._limit_of_node()[1]
-        self._node.claim({CONNECTIONS: most}, partial(self._open_secured, client))
+    def _on_client_authenticated(self, client: Applicant) -> None:
+        most = self._node_connection_limit()[1]
+        self._node.claim_slot({CONNECTIONS: most}, partial(self._open_secured_connection, client))
 
-    def _open_secured(self, client: Applicant, granted: bool) -> None:
+    def _open_secured_connection(self, client: Applicant, granted: bool) -> None:
         if not granted:
             client.complaint = "max.connections was reached during its handshake"
             self._report_limit(client.peer[0])
             client.connection.close()
-            self._left(client)
+            self._release_address_slot(client)
             return
         sock = client.connection.sock
-        connection = Connection(self._clients, sock, client.peer, self._ended, client.principal, client.session)
+        connection = Connection(
+            self._clients, sock, client.peer, self._on_connection_closed, client.principal, client.session
+        )
         connection.is_librdkafka = client.is_librdkafka
         self.connections.add(connection)
 
     def admit_console(self, sock: socket.socket, client: ConsoleClient) -> None:
         """Serve a console's connection as one that its user has made to the first listener."""
         local, peer = self._sockets[0].getsockname()[:2], (client.host, 0)
-        connection = Connection(self._clients, sock, peer, self._ended, client.principal or ANONYMOUS, local=local)
+        connection = Connection(
+            self._clients, sock, peer, self._on_connection_closed, client.principal or ANONYMOUS, local=local
+        )
         if client.principal is None:
             connection.rights = EVERYTHING
         self._held += 1
-        self._node.add(client.host, 1)
-        self._node.add(CONNECTIONS, 1)
+        self._node.adjust_count(client.host, 1)
+        self._node.adjust_count(CONNECTIONS, 1)
         self.connections.add(connection)
 
-    def _too_fast(self, host: str) -> bool:
+    def _exceeds_connection_rate(self, host: str) -> bool:
         """Count a new connection, and say whether its address is above the quota connection_creation_rate."""
-        if self._node.buckets.admits(self._cluster.image.security.quotas, host, self.loop.time()):
+        if self._node.buckets.try_admit_connection(self._cluster.image.security.quotas, host, self.loop.time()):
             return False
-        self._cluster.limit_reports.refused("connection_creation_rate", f"{host} is above this quota")
-        if self._log_limit.due(host, "too fast"):
+        self._cluster.limit_reports.report_refusal("connection_creation_rate", f"{host} is above this quota")
+        if self._log_limit.should_log(host, "too fast"):
             log.warning("connections from %s are refused: the address is above its connection_creation_rate", host)
         return True
 
-    def _limit_of_node(self) -> tuple[str, int]:
-        return self._limit("max.connections", "limits.connections", self._limits.connections)
+    def _node_connection_limit(self) -> tuple[str, int]:
+        return self._effective_limit("max.connections", "limits.connections", self._limits.connections)
 
-    def _limit_of_address(self, host: str) -> tuple[str, int]:
+    def _address_connection_limit(self, host: str) -> tuple[str, int]:
         overrides = self._cluster.image.broker_config(OVERRIDES)
-        if overrides and (most := limits_by_address(overrides).get(ip_of(host))) is not None:
+        if overrides and (most := parse_per_ip_limits(overrides).get(normalize_ip(host))) is not None:
             return OVERRIDES, most
         default = self._limits.connections_per_address
-        return self._limit("max.connections.per.ip", "limits.connections_per_address", default)
+        return self._effective_limit("max.connections.per.ip", "limits.connections_per_address", default)
 
-    def _limit(self, key: str, setting: str, default: int) -> tuple[str, int]:
+    def _effective_limit(self, key: str, setting: str, default: int) -> tuple[str, int]:
         """The name and value of the limit that was set while brokers ran, otherwise of the node's setting."""
         value = self._cluster.image.broker_config(key)
         return (key, int(value)) if value else (setting, default)
 
-    def _ended(self, connection: Connection) -> None:
+    def _on_connection_closed(self, connection: Connection) -> None:
         self.connections.discard(connection)
-        self._node.add(CONNECTIONS, -1)
-        self._left(connection)
+        self._node.adjust_count(CONNECTIONS, -1)
+        self._release_address_slot(connection)
 
-    def _left(self, connection: Connection | Applicant) -> None:
+    def _release_address_slot(self, connection: Connection | Applicant) -> None:
         host = connection.peer[0]
-        if connection.complaint and self._log_limit.due(host, connection.complaint):
-            log.warning("a client at %s was refused: %s", show_address(*connection.peer), connection.complaint)
+        if connection.complaint and self._log_limit.should_log(host, connection.complaint):
+            log.warning("a client at %s was refused: %s", format_address(*connection.peer), connection.complaint)
         self._held -= 1
-        self._node.add(host, -1)
+        self._node.adjust_count(host, -1)
 
-    def _sweep(self) -> None:
-        self._sweeping = self.after(self._idle_s / 4, self._sweep)
+    def _close_idle_connections(self) -> None:
+        self._sweeping = self.call_later(self._idle_s / 4, self._close_idle_connections)
         oldest = self.loop.time() - self._idle_s
         for connection in [connection for connection in self.connections if connection.idle_since < oldest]:
             connection.close(f"idle for {self._idle_s:.0f} s")

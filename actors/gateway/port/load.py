@@ -31,7 +31,7 @@ class Load:
         self._reports = reports
         self._waiting: dict[Callable[[], object], None] = {}
 
-    def lets_read(self, in_flight: int, part: float) -> bool:
+    def may_read(self, in_flight: int, part: float) -> bool:
         """Whether a connection with these bytes in flight may read. It gets ``part`` of what the others leave free."""
         if self.full:
             return not in_flight and not self._is_reserve_full()
@@ -40,7 +40,7 @@ class Load:
     def _is_reserve_full(self) -> bool:
         return self._reserve_bytes * RESERVE_DIVISOR >= self.limit
 
-    def add(self, size: int) -> bool:
+    def add_request_bytes(self, size: int) -> bool:
         """Count the bytes of a new request. Returns whether they are in the reserve."""
         in_reserve = self.full and size <= FIRST_BYTES
         self.bytes += size
@@ -51,7 +51,7 @@ class Load:
         self.full = self.bytes >= self.limit
         return in_reserve
 
-    def less(self, size: int, in_reserve: bool = False) -> None:
+    def release_request_bytes(self, size: int, in_reserve: bool = False) -> None:
         """A request's bytes were released."""
         was_full, reserve_was_full = self.full, in_reserve and self._is_reserve_full()
         self.bytes -= size
@@ -68,12 +68,12 @@ class Load:
                 self.end_wait(resume)
                 resume()
 
-    def wait(self, resume: Callable[[], object]) -> None:
+    def add_waiter(self, resume: Callable[[], object]) -> None:
         """Call ``resume`` once, when the memory or its reserve stops being full."""
         self._waiting[resume] = None
         self.begin_wait(resume)
 
-    def forget(self, resume: Callable[[], object]) -> None:
+    def remove_waiter(self, resume: Callable[[], object]) -> None:
         """Do not call ``resume`` any more."""
         self._waiting.pop(resume, None)
         self.end_wait(resume)

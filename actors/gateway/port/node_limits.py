@@ -43,7 +43,7 @@ class NodeLimits(Component):
 
     def __init__(self, cluster: ClusterView) -> None:
         super().__init__(cluster.loop)
-        self.buckets: Buckets = Buckets(self._note_taken)
+        self.buckets: Buckets = Buckets(self._record_quota_usage)
         # How often a connection of this Gateway has paused for a quota.
         self.throttled: int = 0
         # Answers another Gateway's request to a share session; the queues set it.
@@ -61,16 +61,16 @@ class NodeLimits(Component):
         self._deciding = False
         self._ends: list[KeptLane | LaneListener] = []
 
-    async def join(self, number: int) -> None:
+    async def connect_to_other_gateways(self, number: int) -> None:
         """Connect this Gateway, counted from 1, to the others. Waits a short time for their first reports."""
         system = self._cluster.system
-        self._ends.append(system.listen(self._socket(number), self._opened))
+        self._ends.append(system.listen(self._gateway_socket_path(number), self._on_lane_opened))
         for lower in range(1, number):
             self._ends.append(
                 KeptLane(
                     self.loop,
-                    partial(system.dial, self._socket(lower)),
-                    on_open=self._greet,
+                    partial(system.dial, self._gateway_socket_path(lower)),
+                    on_open=self._send_initial_usage,
                     on_message=self.on_message,
                     on_closed=self.on_lane_closed,
                     longest_s=DIAL_S,
@@ -90,26 +90,26 @@ class NodeLimits(Component):
 
     # Counts
 
-    def count(self, name: str) -> int:
+    def node_wide_count(self, name: str) -> int:
         """The node's count, as far as it is reported."""
         # A lane may bring a report and close before ``KeptLane`` has taken it. Then ``on_lane_closed`` is not called.
         others = (counts.get(name, 0) for lane, counts in self._others.items() if not lane.closed)
         return self._own.get(name, 0) + sum(others)
 
-    def add(self, name: str, amount: int) -> None:
+    def adjust_count(self, name: str, amount: int) -> None:
         """Change this Gateway's part of a count."""
         count = self._own.get(name, 0) + amount
-        _set(self._own, name, count)
+        _set_count(self._own, name, count)
         if self._others:
             if not self._changed:
-                self.loop.call_soon(self._report)
+                self.loop.call_soon(self._broadcast_usage)
             self._changed[name] = count
 
-    def claim(self, limits: Limits, done: Callable[[bool], object]) -> None:
+    def claim_slot(self, limits: Limits, done: Callable[[bool], object]) -> None:
         """Add one to each of these counts, if all stay within their limits. ``done`` is told whether, now or later."""
-        room = self._room(limits)
+        room = self._free_slots(limits)
         if room > UNREPORTED * len(self._responsive):
-            self._add_each(limits, 1)
+            self._adjust_counts(limits, 1)
             done(True)
         elif room <= 0 or len(self._claims) >= CLAIMS_MAX:
             done(False)
@@ -119,28 +119,28 @@ class NodeLimits(Component):
                 self._deciding = True
                 self.spawn(self._decide_claims())
 
-    def _room(self, limits: Limits) -> int:
-        return min(most - self.count(name) for name, most in limits.items())
+    def _free_slots(self, limits: Limits) -> int:
+        return min(most - self.node_wide_count(name) for name, most in limits.items())
 
-    def _add_each(self, limits: Limits, amount: int) -> None:
+    def _adjust_counts(self, limits: Limits, amount: int) -> None:
         for name in limits:
-            self.add(name, amount)
+            self.adjust_count(name, amount)
 
     async def _decide_claims(self) -> None:
         """Count first, then ask. Of two Gateways that claim the last place, at least one sees the other's count."""
         while self._claims:
             limits, done = self._claims[0]
-            if granted := self._room(limits) > 0:
-                self._add_each(limits, 1)
-                self._report()
-                await asyncio.gather(*map(self._ask, self._responsive))
-                if not (granted := self._room(limits) >= 0):
-                    self._add_each(limits, -1)
+            if granted := self._free_slots(limits) > 0:
+                self._adjust_counts(limits, 1)
+                self._broadcast_usage()
+                await asyncio.gather(*map(self._sync_peer_counts, self._responsive))
+                if not (granted := self._free_slots(limits) >= 0):
+                    self._adjust_counts(limits, -1)
             self._claims.popleft()
             done(granted)
         self._deciding = False
 
-    async def _ask(self, lane: Lane) -> None:
+    async def _sync_peer_counts(self, lane: Lane) -> None:
         """Wait until all that the other Gateway has counted by now is known here."""
         try:
             await lane.request(m.LimitsUsed(), timeout_s=ANSWER_S)
@@ -149,13 +149,13 @@ class NodeLimits(Component):
 
     # Reports
 
-    def _note_taken(self, bucket: m.BucketId, seconds: float) -> None:
+    def _record_quota_usage(self, bucket: m.BucketId, seconds: float) -> None:
         if self._others:
             if not self._taken:
-                self.after(REPORT_S, self._report)
+                self.call_later(REPORT_S, self._broadcast_usage)
             self._taken[bucket] = self._taken.get(bucket, 0.0) + seconds
 
-    def _report(self) -> None:
+    def _broadcast_usage(self) -> None:
         if not self._changed and not self._taken:
             return
         report = m.LimitsUsed(counts=self._changed, taken=list(self._taken.items()), at=self.loop.time())
@@ -167,25 +167,25 @@ class NodeLimits(Component):
                 lane.tell(report)
 
     @handles(m.ContinueShareSession)
-    def _continue(self, lane: Lane, request: int, message: m.ContinueShareSession) -> m.Message:
+    def _on_continue_share_session(self, lane: Lane, request: int, message: m.ContinueShareSession) -> m.Message:
         return self.continue_session(message)
 
     @handles(m.LimitsUsed)
-    def _heard(self, lane: Lane, request: int, report: m.LimitsUsed) -> None:
+    def _on_usage_report(self, lane: Lane, request: int, report: m.LimitsUsed) -> None:
         counts = self._others.setdefault(lane, {})
         for name, count in report.counts.items():
-            _set(counts, name, count)
+            _set_count(counts, name, count)
         for bucket_id, free_at in report.free_at:
-            bucket = self.buckets.by_id(bucket_id)
+            bucket = self.buckets.get_or_create(bucket_id)
             bucket.free_at = max(bucket.free_at, free_at)
         for bucket_id, seconds in report.taken:
-            bucket = self.buckets.by_id(bucket_id)
-            bucket.take(seconds * bucket.rate, report.at)
+            bucket = self.buckets.get_or_create(bucket_id)
+            bucket.consume(seconds * bucket.rate, report.at)
         self._responsive[lane] = None
         if len(self._responsive) + 1 >= self._cluster.config.node.gateways:
             self._all_responsive.set()
         if request:
-            self._report()
+            self._broadcast_usage()
             lane.reply(request, m.Done())
 
     # Lanes
@@ -195,26 +195,26 @@ class NodeLimits(Component):
         """The lanes to the node's other Gateways."""
         return list(self._others)
 
-    def _socket(self, number: int) -> Path:
+    def _gateway_socket_path(self, number: int) -> Path:
         return socket_path(self._cluster.data_dir / "run", f"limits-{number}")
 
-    def _opened(self, lane: Lane) -> None:
-        self.accept(lane)
-        self._greet(lane)
+    def _on_lane_opened(self, lane: Lane) -> None:
+        self.accept_lane(lane)
+        self._send_initial_usage(lane)
 
-    def _greet(self, lane: Lane) -> None:
+    def _send_initial_usage(self, lane: Lane) -> None:
         # What is unreported is part of the first message, and must not count again after it.
-        self._report()
+        self._broadcast_usage()
         if not lane.closed:
             self._others.setdefault(lane, {})
-            lane.tell(m.LimitsUsed(counts=dict(self._own), free_at=self.buckets.in_use(self.loop.time())))
+            lane.tell(m.LimitsUsed(counts=dict(self._own), free_at=self.buckets.active_bucket_times(self.loop.time())))
 
     def on_lane_closed(self, lane: Lane, reason: str) -> None:
         self._others.pop(lane, None)
         self._responsive.pop(lane, None)
 
 
-def _set(counts: dict[str, int], name: str, count: int) -> None:
+def _set_count(counts: dict[str, int], name: str, count: int) -> None:
     if count:
         counts[name] = count
     else:

@@ -23,16 +23,16 @@ _SALT_KEY = secrets.token_bytes(32)
 
 
 class Account(NamedTuple):
-    """One user's credential for one SCRAM mechanism. ``keys`` and ``accepts`` may take milliseconds."""
+    """One user's credential for one SCRAM mechanism. ``keys`` and ``verify_password`` may take milliseconds."""
 
     mechanism: str
     salt: bytes
     iterations: int
     keys: Callable[[], scram.Credential]
 
-    def accepts(self, password: str) -> bool:
+    def verify_password(self, password: str) -> bool:
         """Whether this is the user's password."""
-        offered = _derived(self.mechanism, password, self.salt, self.iterations)
+        offered = _derive_credential(self.mechanism, password, self.salt, self.iterations)
         return hmac.compare_digest(offered.stored_key, self.keys().stored_key)
 
 
@@ -42,7 +42,7 @@ class Passwords:
     def __init__(self, users_file: str) -> None:
         self._file = Watched([users_file], partial(read_users, users_file))
 
-    def account(self, image: MetadataImage, user: str, mechanism: str | None = None) -> Account:
+    def find_account(self, image: MetadataImage, user: str, mechanism: str | None = None) -> Account:
         """The user's account for this mechanism, or for any.
 
         An unknown user gets an account with a random password, and so fails as a wrong password does.
@@ -57,9 +57,9 @@ class Passwords:
             return Account(mechanism, credential.salt, credential.iterations, keys)
         password = (None if stored else self._file.get().get(user)) or secrets.token_hex()
         salt, iterations = hmac.digest(_SALT_KEY, f"{mechanism},{user}".encode(), "sha256"), scram.ITERATIONS_MIN
-        return Account(mechanism, salt, iterations, lambda: _derived(mechanism, password, salt, iterations))
+        return Account(mechanism, salt, iterations, lambda: _derive_credential(mechanism, password, salt, iterations))
 
-    def stamp(self, image: MetadataImage, user: str) -> bytes:
+    def credential_fingerprint(self, image: MetadataImage, user: str) -> bytes:
         """Bytes that change when the user gets a new password, or is deleted."""
         stored = image.security.credentials.get(user)
         secret = (
@@ -70,8 +70,10 @@ class Passwords:
         return hmac.digest(_SALT_KEY, b"stamp " + secret, "sha256")
 
 
-def _derived(mechanism: str, password: str, salt: bytes, iterations: int) -> scram.Credential:
-    return scram.credential(mechanism, scram.salted_password(mechanism, password, salt, iterations), salt, iterations)
+def _derive_credential(mechanism: str, password: str, salt: bytes, iterations: int) -> scram.Credential:
+    return scram.derive_credential(
+        mechanism, scram.salted_password(mechanism, password, salt, iterations), salt, iterations
+    )
 
 
 def read_users(name: str) -> dict[str, str]:

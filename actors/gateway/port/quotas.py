@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from ...messages import BucketId
 from ...metadata.security import Entity
-from ...settings.resources import ip_of
+from ...settings.resources import normalize_ip
 
 USER, CLIENT_ID, IP = "user", "client-id", "ip"
 PRODUCE_RATE, FETCH_RATE = "producer_byte_rate", "consumer_byte_rate"
@@ -36,7 +36,7 @@ class Bucket:
         # When the debt is paid off.
         self.free_at: float = float("-inf")
 
-    def take(self, amount: float, now: float, longest_s: float = float("inf")) -> float:
+    def consume(self, amount: float, now: float, longest_s: float = float("inf")) -> float:
         """Use this much of the quota. Debt beyond ``longest_s`` is forgiven. Returns the seconds that were added."""
         _, rate, burst_s = self.id
         before = max(self.free_at, now - burst_s)
@@ -44,7 +44,7 @@ class Bucket:
         return max(0.0, self.free_at - before)
 
 
-def _entities(user: str, client_id: str) -> Iterator[Entity]:
+def _entities_by_precedence(user: str, client_id: str) -> Iterator[Entity]:
     """The entities whose quotas may apply to a client, in Kafka's order of precedence."""
     for name in (user, None):
         yield (CLIENT_ID, client_id), (USER, name)
@@ -61,37 +61,39 @@ class Buckets:
         self._buckets: OrderedDict[BucketId, Bucket] = OrderedDict()
         self._on_taken = on_taken
 
-    def take(self, bucket: Bucket, amount: float, now: float, longest_s: float = float("inf")) -> None:
+    def consume(self, bucket: Bucket, amount: float, now: float, longest_s: float = float("inf")) -> None:
         """A client of this gateway uses ``amount`` of a quota."""
-        if seconds := bucket.take(amount, now, longest_s):
+        if seconds := bucket.consume(amount, now, longest_s):
             self._on_taken(bucket.id, seconds)
 
-    def in_use(self, now: float) -> list[tuple[BucketId, float]]:
+    def active_bucket_times(self, now: float) -> list[tuple[BucketId, float]]:
         """``free_at`` of the buckets that may not be full."""
         rested = now - max(BURST_S, CONNECTION_BURST_S)
         return [(bucket.id, bucket.free_at) for bucket in self._buckets.values() if bucket.free_at > rested]
 
-    def of_client(self, quotas: Table, key: str, user: str, client_id: str) -> Bucket | None:
+    def bucket_for_client(self, quotas: Table, key: str, user: str, client_id: str) -> Bucket | None:
         """The bucket of the client's quota ``key``. A default gives each user or client id a bucket of its own."""
-        for entity in _entities(user, client_id):
+        for entity in _entities_by_precedence(user, client_id):
             rate = quotas.get(entity, {}).get(key)
             if rate is not None:
                 owner = [(kind, user if kind == USER else client_id) for kind, _ in entity]
-                return self.by_id((_digest(key, owner), rate, BURST_S))
+                return self.get_or_create((_bucket_owner_digest(key, owner), rate, BURST_S))
         return None
 
-    def admits(self, quotas: Table, host: str, now: float) -> bool:
+    def try_admit_connection(self, quotas: Table, host: str, now: float) -> bool:
         """Count a new connection from this address; False if the address opens connections too fast."""
-        values = quotas and (quotas.get(((IP, ip_of(host)),)) or quotas.get(((IP, None),)))
+        values = quotas and (quotas.get(((IP, normalize_ip(host)),)) or quotas.get(((IP, None),)))
         if not values:
             return True
-        bucket = self.by_id((_digest(CONNECTION_RATE, host), values[CONNECTION_RATE], CONNECTION_BURST_S))
+        bucket = self.get_or_create(
+            (_bucket_owner_digest(CONNECTION_RATE, host), values[CONNECTION_RATE], CONNECTION_BURST_S)
+        )
         if bucket.free_at >= now:
             return False
-        self.take(bucket, 1, now)
+        self.consume(bucket, 1, now)
         return True
 
-    def by_id(self, bucket_id: BucketId) -> Bucket:
+    def get_or_create(self, bucket_id: BucketId) -> Bucket:
         """The bucket with this id. An unknown one begins full."""
         owner, rate, burst_s = bucket_id
         bucket = self._buckets.pop(bucket_id, None) or Bucket(rate, burst_s, owner)
@@ -101,6 +103,6 @@ class Buckets:
         return bucket
 
 
-def _digest(key: str, owner: object) -> bytes:
+def _bucket_owner_digest(key: str, owner: object) -> bytes:
     """A short name that is the same in all processes. A client id may have 32 KB."""
     return hashlib.blake2b(ascii((key, owner)).encode(), digest_size=16).digest()

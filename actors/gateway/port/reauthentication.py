@@ -22,7 +22,7 @@ async def sasl_handshake(
     response = connection.sasl.handshake(request.mechanism)
     if connection.sasl.failure:
         clients.failed_logins[connection.listener.label] += 1
-        clients.cluster.loop.call_soon(connection.refuse, connection.sasl.failure)
+        clients.cluster.loop.call_soon(connection.close_with_warning, connection.sasl.failure)
     return response
 
 
@@ -39,5 +39,5 @@ async def sasl_authenticate(
     response = await connection.sasl.authenticate(request.auth_bytes)
     if connection.sasl.failure:
         clients.failed_logins[connection.listener.label] += 1
-        clients.cluster.loop.call_soon(connection.refuse, connection.sasl.failure)
+        clients.cluster.loop.call_soon(connection.close_with_warning, connection.sasl.failure)
     return response

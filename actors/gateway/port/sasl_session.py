@@ -45,7 +45,7 @@ class SaslSession:
         self._cluster = cluster
         self._identities = identities
         self._thread = identities.first_thread
-        self._offered = list(identities.mechanisms(listener))
+        self._offered = list(identities.sasl_mechanisms(listener))
         self._mechanism = ""
         self._claimed = ""
         # Takes the client's next message; None outside of an exchange.
@@ -54,11 +54,11 @@ class SaslSession:
         self._ends = -math.inf
 
     @property
-    def expires(self) -> bool:
+    def has_expiry(self) -> bool:
         """Whether the client must authenticate itself again in time."""
         return self._ends < math.inf
 
-    def objection(self, api_key: int) -> str:
+    def refusal_reason(self, api_key: int) -> str:
         """Why an authenticated client may not send this request now; empty if it may."""
         if self.failure:
             return self.failure
@@ -77,10 +77,12 @@ class SaslSession:
             code = UnsupportedSaslMechanismError.code
             self.failure = f"the client's SASL mechanism is not in sasl.mechanisms: {mechanism[:40]!r}"
         elif self.user and mechanism != self._mechanism:
-            self._step = partial(self._refuse, "a re-authentication cannot change the mechanism")
+            self._step = partial(self._fail_authentication, "a re-authentication cannot change the mechanism")
         else:
             self._mechanism = mechanism
-            self._step = {sasl.PLAIN: self._plain, sasl.OAUTHBEARER: self._bearer}.get(mechanism, self._scram_first)
+            self._step = {sasl.PLAIN: self._authenticate_plain, sasl.OAUTHBEARER: self._authenticate_oauthbearer}.get(
+                mechanism, self._handle_scram_first
+            )
         return SaslHandshakeResponse(error_code=code, mechanisms=self._offered)
 
     async def authenticate(self, message: bytes) -> SaslAuthenticateResponse:
@@ -106,7 +108,7 @@ class SaslSession:
             f"due to invalid credentials with SASL mechanism {self._mechanism}"
         )
 
-    def _admit(self, user: str, valid_ms: int = 0) -> None:
+    def _complete_authentication(self, user: str, valid_ms: int = 0) -> None:
         """The client has proved to be this user, with a credential that is valid for ``valid_ms`` (0: for ever)."""
         if self.user and user != self.user:
             raise SaslAuthenticationFailedError("a re-authentication cannot change the user")
@@ -116,44 +118,46 @@ class SaslSession:
 
     # The steps of the mechanisms
 
-    async def _plain(self, message: bytes) -> bytes:
-        self._claimed, password = sasl.read_plain(message)
-        account = self._identities.passwords.account(self._cluster.image, self._claimed)
-        if not await self._cluster.loop.run_in_executor(self._thread, account.accepts, password):
+    async def _authenticate_plain(self, message: bytes) -> bytes:
+        self._claimed, password = sasl.parse_plain_message(message)
+        account = self._identities.passwords.find_account(self._cluster.image, self._claimed)
+        if not await self._cluster.loop.run_in_executor(self._thread, account.verify_password, password):
             raise SaslAuthenticationFailedError("the user is unknown or the password is wrong")
-        self._admit(self._claimed)
+        self._complete_authentication(self._claimed)
         return b""
 
-    async def _scram_first(self, message: bytes) -> bytes:
+    async def _handle_scram_first(self, message: bytes) -> bytes:
         server = ScramServer(self._mechanism, message, secrets.token_hex(24))
-        self._claimed, self._step = server.user, partial(self._scram_final, server)
-        account = self._account(server)
-        return server.challenge(account.salt, account.iterations)
+        self._claimed, self._step = server.user, partial(self._handle_scram_final, server)
+        account = self._scram_account(server)
+        return server.build_challenge(account.salt, account.iterations)
 
-    async def _scram_final(self, server: ScramServer, message: bytes) -> bytes:
+    async def _handle_scram_final(self, server: ScramServer, message: bytes) -> bytes:
         # The account is looked up again: a client must not outlive its password by waiting between its two messages.
-        keys = await self._cluster.loop.run_in_executor(self._thread, self._account(server).keys)
-        answer = server.verify(message, keys)
-        self._admit(server.user)
+        keys = await self._cluster.loop.run_in_executor(self._thread, self._scram_account(server).keys)
+        answer = server.verify_client_proof(message, keys)
+        self._complete_authentication(server.user)
         return answer
 
-    def _account(self, server: ScramServer) -> Account:
-        return self._identities.passwords.account(self._cluster.image, server.user, self._mechanism)
+    def _scram_account(self, server: ScramServer) -> Account:
+        return self._identities.passwords.find_account(self._cluster.image, server.user, self._mechanism)
 
-    async def _bearer(self, message: bytes) -> bytes:
-        token, acts_as = sasl.read_bearer(message)
+    async def _authenticate_oauthbearer(self, message: bytes) -> bytes:
+        token, acts_as = sasl.parse_bearer_message(message)
         assert self._identities.tokens is not None
         try:
-            bearer = await self._identities.tokens.check(token, self._thread)
+            bearer = await self._identities.tokens.validate_token(token, self._thread)
         except SaslAuthenticationFailedError as error:
             # RFC 7628, section 3.2.2: the client acknowledges the refusal, and only then does the exchange fail.
-            self._step = partial(self._refuse, str(error))
+            self._step = partial(self._fail_authentication, str(error))
             self.bad_token = f"authentication with {self._mechanism} failed: {error}"
             return _INVALID_TOKEN.encode()
-        sasl.check_acts_as(acts_as, bearer.user)
+        sasl.check_authorization_id(acts_as, bearer.user)
         left = bearer.expires_ms - self._cluster.system.now_ms()
-        self._admit(bearer.user, left if left > 0 else max(1, left + self._cluster.config.sasl.clock_skew_ms))
+        self._complete_authentication(
+            bearer.user, left if left > 0 else max(1, left + self._cluster.config.sasl.clock_skew_ms)
+        )
         return b""
 
-    async def _refuse(self, cause: str, message: bytes) -> bytes:
+    async def _fail_authentication(self, cause: str, message: bytes) -> bytes:
         raise SaslAuthenticationFailedError(cause)

@@ -29,14 +29,14 @@ class PrincipalRule(NamedTuple):
             return subject
         if not self.pattern.fullmatch(subject):
             return None
-        user = self.pattern.sub(self._replaced, subject)
+        user = self.pattern.sub(self._expand_replacement, subject)
         return {"L": user.lower(), "U": user.upper()}.get(self.case, user)
 
-    def _replaced(self, found: re.Match[str]) -> str:
-        return re.sub(_REFERENCE, lambda reference: _referred(reference, found), self.replacement)
+    def _expand_replacement(self, found: re.Match[str]) -> str:
+        return re.sub(_REFERENCE, lambda reference: _resolve_group_reference(reference, found), self.replacement)
 
 
-def _referred(reference: re.Match[str], found: re.Match[str]) -> str:
+def _resolve_group_reference(reference: re.Match[str], found: re.Match[str]) -> str:
     """A number has as many digits as name a group. A reference to no group stands for itself."""
     escaped, name, digits = reference.groups("")
     if name in found.re.groupindex:
@@ -57,47 +57,49 @@ def parse_rules(text: str) -> list[PrincipalRule]:
                 f"tls.principal_rules: {text!r} begins with neither DEFAULT nor RULE:pattern/replacement/"
             )
         rules.append(
-            PrincipalRule(None) if found[1] is None else PrincipalRule(_compiled(found[1]), found[2], found[3])
+            PrincipalRule(None)
+            if found[1] is None
+            else PrincipalRule(_compile_java_regex(found[1]), found[2], found[3])
         )
         text = text[found.end() :]
     return rules
 
 
-def _compiled(pattern: str) -> re.Pattern[str]:
+def _compile_java_regex(pattern: str) -> re.Pattern[str]:
     try:
         return re.compile(re.sub(r"(?<!\\)\(\?<(?=[A-Za-z])", "(?P<", pattern), re.ASCII)
     except (re.error, ValueError, OverflowError) as error:
         raise ConfigError(f"tls.principal_rules: {pattern!r} is no regular expression: {error}") from error
 
 
-def user_of(rules: list[PrincipalRule], subject: str) -> str | None:
+def map_subject_to_user(rules: list[PrincipalRule], subject: str) -> str | None:
     """The name that the first matching rule gives; None if no rule matches."""
     return next((user for rule in rules if (user := rule.apply(subject)) is not None), None)
 
 
-def subject_of(certificate: bytes) -> str:
+def certificate_subject(certificate: bytes) -> str:
     """The subject of a certificate (DER) as Java writes it, so that a Kafka's ACLs fit. Raises ``ValueError``."""
     from cryptography import x509
 
     parts = []
     for group in reversed(x509.load_der_x509_certificate(certificate).subject.rdns):
         written = [
-            f"{attribute.rfc4514_attribute_name}={_escaped(str(attribute.value))}"
+            f"{attribute.rfc4514_attribute_name}={_escape_dn_value(str(attribute.value))}"
             if attribute.rfc4514_attribute_name in _KEYWORDS
-            else f"{attribute.oid.dotted_string}=#{_only_value(x509.Name([attribute]).public_bytes()).hex()}"
+            else f"{attribute.oid.dotted_string}=#{_der_attribute_value(x509.Name([attribute]).public_bytes()).hex()}"
             for attribute in group
         ]
         parts.append("+".join(written))
     return ",".join(parts)
 
 
-def _escaped(value: str) -> str:
+def _escape_dn_value(value: str) -> str:
     special = r'[,=+<>#;"\\]|\A[ \r]+|[ \r]+\Z'
     escaped = re.sub(special, lambda found: "".join(f"\\{character}" for character in found[0]), value)
     return escaped.replace("\0", "\\00")
 
 
-def _only_value(name: bytes) -> bytes:
+def _der_attribute_value(name: bytes) -> bytes:
     """The value in the DER of a name with one attribute: it lies behind three headers and the OID."""
     for _ in range(3):
         name = name[2 + max(0, name[1] - 0x80) :]

@@ -21,7 +21,7 @@ MAX_BYTES = 1_048_576
 ZSTD, LZ4, GZIP, SNAPPY = 4, 3, 1, 2
 
 
-def subscription_of(client: str) -> int:
+def subscription_id_for(client: str) -> int:
     """The number of a client's subscription, an int32."""
     return zlib.crc32(client.encode()) - (1 << 31)
 
@@ -33,7 +33,7 @@ async def get_telemetry_subscriptions(
     client = uuid.uuid4().hex if request.client_instance_id == apis.ZERO_UUID else request.client_instance_id
     return apis.GetTelemetrySubscriptionsResponse(
         client_instance_id=client,
-        subscription_id=subscription_of(client),
+        subscription_id=subscription_id_for(client),
         accepted_compression_types=[ZSTD, LZ4, GZIP, SNAPPY],
         push_interval_ms=PUSH_INTERVAL_MS,
         telemetry_max_bytes=MAX_BYTES,
@@ -47,7 +47,7 @@ async def push_telemetry(exchange: Exchange, request: apis.PushTelemetryRequest)
     code = 0
     if request.client_instance_id == apis.ZERO_UUID:
         code = InvalidRequestError.code
-    elif request.subscription_id != subscription_of(request.client_instance_id):
+    elif request.subscription_id != subscription_id_for(request.client_instance_id):
         code = UnknownSubscriptionIdError.code
     elif len(request.metrics) > MAX_BYTES:
         code = TelemetryTooLargeError.code

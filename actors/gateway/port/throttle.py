@@ -63,32 +63,32 @@ class Throttle:
         self._pauses: dict[str, tuple[Bucket, float]] = {}
         self._cpu_s = 0.0
 
-    def admits(self, header: RequestHeader) -> bool:
+    def try_admit_request(self, header: RequestHeader) -> bool:
         """Whether this request may start now."""
         if not self.paused and header.api_key not in _EXEMPT:
             self._client_id = header.client_id or ""
             for key in filter(None, (_BYTE_RATES.get(header.api_key), REQUEST_TIME)):
-                bucket = self._bucket(key)
+                bucket = self._quota_bucket(key)
                 if bucket is not None and (key not in self._pauses or self._pauses[key][0] is not bucket):
-                    self._pause(key, bucket)
+                    self._pause_if_over_quota(key, bucket)
         return not self.paused
 
-    def started(self, header: RequestHeader, request: Any, size: int) -> None:
+    def on_request_started(self, header: RequestHeader, request: Any, size: int) -> None:
         """Count the bytes of a Produce. Keep a Fetch so small that its pause is about a second."""
         if header.api_key == PRODUCE:
-            self._take(PRODUCE_RATE, size)
-        elif header.api_key in (FETCH, SHARE_FETCH) and (bucket := self._bucket(FETCH_RATE)) is not None:
+            self._consume_quota(PRODUCE_RATE, size)
+        elif header.api_key in (FETCH, SHARE_FETCH) and (bucket := self._quota_bucket(FETCH_RATE)) is not None:
             most = int(bucket.rate * BURST_S)
             request.max_bytes, request.min_bytes = min(request.max_bytes, most), min(request.min_bytes, most)
 
-    def answered(self, header: RequestHeader, body: Any) -> None:
+    def on_response_ready(self, header: RequestHeader, body: Any) -> None:
         """Count the request time and the bytes of a Fetch, and write the pause into the response."""
         cpu_s, self._cpu_s = self._cpu_s, 0.0
         if header.api_key in _EXEMPT:
             return
-        self._take(REQUEST_TIME, 100 * cpu_s, REQUEST_PAUSE_S)
+        self._consume_quota(REQUEST_TIME, 100 * cpu_s, REQUEST_PAUSE_S)
         if header.api_key == FETCH:
-            self._take(
+            self._consume_quota(
                 FETCH_RATE,
                 sum(len(partition.records or b"") for topic in body.responses for partition in topic.partitions),
             )
@@ -96,17 +96,17 @@ class Throttle:
             pieces = (
                 piece for topic in body.responses for partition in topic.partitions for piece in partition.records
             )
-            self._take(FETCH_RATE, sum(map(len, pieces)))
+            self._consume_quota(FETCH_RATE, sum(map(len, pieces)))
         if not self.paused:
             return
-        pause_ms = round(1000 * min(self._left_s(), LONGEST_S))
+        pause_ms = round(1000 * min(self._remaining_pause_s(), LONGEST_S))
         if hasattr(body, "throttle_time_ms"):
             body.throttle_time_ms = pause_ms
         elif header.api_key == METADATA and header.api_version >= _METADATA_TELLS_SINCE:
             body[:] = [bytearray().join(body)]
-            struct.pack_into(">i", body[0], _BODY_AT + APIS[METADATA].flexible(header.api_version), pause_ms)
+            struct.pack_into(">i", body[0], _BODY_AT + APIS[METADATA].is_flexible(header.api_version), pause_ms)
 
-    def timed(self, work: Callable[..., Any], *arguments: Any) -> Any:
+    def call_counting_cpu(self, work: Callable[..., Any], *arguments: Any) -> Any:
         """Call ``work``, and count its CPU time as request time."""
         if self._buckets.get(REQUEST_TIME) is None:
             return work(*arguments)
@@ -117,37 +117,37 @@ class Throttle:
             self._cpu_s += time.thread_time() - began
 
     @types.coroutine
-    def timing(self, handling: Awaitable[Any]) -> Generator[Any, None, Any]:
+    def await_counting_cpu(self, handling: Awaitable[Any]) -> Generator[Any, None, Any]:
         """Await a handler, and count the CPU time between its waits as request time."""
         steps = handling.__await__()
         try:
-            waited_for = self.timed(steps.send, None)
+            waited_for = self.call_counting_cpu(steps.send, None)
             while True:
                 try:
                     yield waited_for
                 except BaseException as error:  # the handler gets it, and raises it again unless it expects it
-                    waited_for = self.timed(steps.throw, error)
+                    waited_for = self.call_counting_cpu(steps.throw, error)
                 else:
-                    waited_for = self.timed(steps.send, None)
+                    waited_for = self.call_counting_cpu(steps.send, None)
         except StopIteration as end:
             return end.value
 
-    def _bucket(self, key: str) -> Bucket | None:
+    def _quota_bucket(self, key: str) -> Bucket | None:
         image, principal = self._cluster.image, self._connection.principal
         if self._valid_for != (now := (image.version, principal, self._client_id)):
             self._valid_for, self._buckets = now, {}
         if key not in self._buckets:
             quotas, user = image.security.quotas, principal.partition(":")[2]
-            self._buckets[key] = self._limits.buckets.of_client(quotas, key, user, self._client_id)
+            self._buckets[key] = self._limits.buckets.bucket_for_client(quotas, key, user, self._client_id)
         return self._buckets[key]
 
-    def _take(self, key: str, amount: float, longest_s: float = float("inf")) -> None:
-        bucket = self._bucket(key)
+    def _consume_quota(self, key: str, amount: float, longest_s: float = float("inf")) -> None:
+        bucket = self._quota_bucket(key)
         if bucket is not None:
-            self._limits.buckets.take(bucket, amount, self._cluster.loop.time(), longest_s)
-            self._pause(key, bucket)
+            self._limits.buckets.consume(bucket, amount, self._cluster.loop.time(), longest_s)
+            self._pause_if_over_quota(key, bucket)
 
-    def _pause(self, key: str, bucket: Bucket) -> None:
+    def _pause_if_over_quota(self, key: str, bucket: Bucket) -> None:
         now = self._cluster.loop.time()
         # Each Gateway limits its own debt of request time, but the debts that several report add up.
         end = min(bucket.free_at, now + REQUEST_PAUSE_S) if key == REQUEST_TIME else bucket.free_at
@@ -157,15 +157,17 @@ class Throttle:
         if end > now and not self.paused:
             self.paused = True
             self._limits.throttled += 1
-            self._cluster.after(min(end - now, LOOK_S), self._look, now)
+            self._cluster.call_later(min(end - now, LOOK_S), self._resume_if_pause_over, now)
 
-    def _left_s(self) -> float:
+    def _remaining_pause_s(self) -> float:
         """The rest of the pause. A quota that was changed or removed has no pause."""
         now = self._cluster.loop.time()
-        return max([0.0, *(end - now for key, (bucket, end) in self._pauses.items() if bucket is self._bucket(key))])
+        return max(
+            [0.0, *(end - now for key, (bucket, end) in self._pauses.items() if bucket is self._quota_bucket(key))]
+        )
 
-    def _look(self, began: float) -> None:
-        loop, left_s = self._cluster.loop, self._left_s()
+    def _resume_if_pause_over(self, began: float) -> None:
+        loop, left_s = self._cluster.loop, self._remaining_pause_s()
         # The loop's timers count whole milliseconds.
         if left_s < 0.001 or self._connection.closed:
             self.paused = False
@@ -175,4 +177,4 @@ class Throttle:
             self._cluster.limit_reports.end_wait(self)
             self._connection.close(f"above its quota for {LONGEST_S:.0f} s")
         else:
-            self._cluster.after(min(left_s, LOOK_S), self._look, began)
+            self._cluster.call_later(min(left_s, LOOK_S), self._resume_if_pause_over, began)

@@ -20,7 +20,7 @@ from urllib.parse import SplitResult, urlsplit
 import jwt
 
 from logeion.addresses import is_loopback
-from logeion.trust import new_context
+from logeion.trust import new_ssl_context
 from logeion.wire.errors import ConfigError, SaslAuthenticationFailedError
 
 from ...lanes.tls import load_authorities
@@ -75,12 +75,12 @@ class Tokens:
             else FetchedKeys(settings)
         )
 
-    async def check(self, token: str, thread: Executor) -> Bearer:
+    async def validate_token(self, token: str, thread: Executor) -> Bearer:
         """Raises ``SaslAuthenticationFailedError``, and ``ConnectionError`` while no keys could be fetched yet."""
         loop = asyncio.get_running_loop()
         wanted = await loop.run_in_executor(thread, key_id, token)
         keys = self._keys.get() if isinstance(self._keys, Watched) else await self._keys.get(wanted)
-        return await loop.run_in_executor(thread, verify, token, _named(keys, wanted), self._settings)
+        return await loop.run_in_executor(thread, verify, token, _keys_with_id(keys, wanted), self._settings)
 
 
 def parse_keys(data: bytes, where: str) -> list[Key]:
@@ -127,7 +127,7 @@ def verify(token: str, keys: list[Key], settings: SaslSection) -> Bearer:
         except (jwt.InvalidSignatureError, jwt.InvalidAlgorithmError, jwt.InvalidKeyError):
             continue
         except _UNUSABLE as error:
-            raise SaslAuthenticationFailedError(_why(error)) from None
+            raise SaslAuthenticationFailedError(_format_jwt_error(error)) from None
         user = claims.get(settings.user_claim)
         if not isinstance(user, str) or not user.strip() or not user.isprintable():
             raise SaslAuthenticationFailedError(f"the token has no user's name in its claim {settings.user_claim}")
@@ -135,7 +135,7 @@ def verify(token: str, keys: list[Key], settings: SaslSection) -> Bearer:
     raise SaslAuthenticationFailedError("no key of the JWKS has signed the token")
 
 
-def _why(error: Exception) -> str:
+def _format_jwt_error(error: Exception) -> str:
     if isinstance(error, jwt.MissingRequiredClaimError):
         return f"the token lacks the claim {error.claim}"
     causes: dict[type[Exception], str] = {
@@ -147,7 +147,7 @@ def _why(error: Exception) -> str:
     return causes.get(type(error), "the token is malformed")
 
 
-def _named(keys: list[Key], wanted: str | None) -> list[Key]:
+def _keys_with_id(keys: list[Key], wanted: str | None) -> list[Key]:
     return [key for key in keys if wanted in (None, key.id)]
 
 
@@ -155,8 +155,8 @@ class FetchedKeys:
     """The keys at ``sasl.jwks_url``. They are fetched when a token needs them, and kept while the address fails."""
 
     def __init__(self, settings: SaslSection) -> None:
-        self._url = _checked(settings.jwks_url)
-        self._context = Watched([settings.jwks_ca_file], lambda: _trusting(settings.jwks_ca_file))
+        self._url = _validate_jwks_url(settings.jwks_url)
+        self._context = Watched([settings.jwks_ca_file], lambda: _make_tls_context(settings.jwks_ca_file))
         self._refresh_s = settings.jwks_refresh_ms / 1000
         self._keys: list[Key] = []
         self._tried = -math.inf
@@ -166,7 +166,7 @@ class FetchedKeys:
 
     async def get(self, wanted: str | None) -> list[Key]:
         """The keys, fetched first if they are old or lack the wanted id."""
-        lacks = not _named(self._keys, wanted)
+        lacks = not _keys_with_id(self._keys, wanted)
         # The provider may have published the key just after the last fetch. So the token waits for the next fetch.
         due = self._tried + min(FETCH_AGAIN_S, self._refresh_s)
         while lacks and not self._failed and time.monotonic() < due:
@@ -184,13 +184,13 @@ class FetchedKeys:
 
     def _refresh(self) -> None:
         try:
-            self._keys, self._failed = parse_keys(self._fetch(), "the answer"), False
+            self._keys, self._failed = parse_keys(self._download_jwks(), "the answer"), False
         except (OSError, ValueError, http.client.HTTPException, ConfigError) as error:
             self._failed = True
             log.warning("sasl.jwks_url %s cannot be read: %s", self._url.geturl(), error)
         self._tried = time.monotonic()
 
-    def _fetch(self) -> bytes:
+    def _download_jwks(self) -> bytes:
         """Redirections are not followed: they could lead away from TLS."""
         url, deadline = self._url, time.monotonic() + FETCH_S
         connection = (
@@ -211,7 +211,7 @@ class FetchedKeys:
                 return data
 
 
-def _checked(address: str) -> SplitResult:
+def _validate_jwks_url(address: str) -> SplitResult:
     with contextlib.suppress(ValueError):
         url = urlsplit(address)
         safe = url.scheme == "https" or (url.scheme == "http" and is_loopback(url.hostname or ""))
@@ -220,8 +220,8 @@ def _checked(address: str) -> SplitResult:
     raise ConfigError("sasl.jwks_url must be https://HOST[:PORT]/PATH; http is allowed for loopback addresses only")
 
 
-def _trusting(ca_file: str) -> ssl.SSLContext:
-    context = new_context(dials=True)
+def _make_tls_context(ca_file: str) -> ssl.SSLContext:
+    context = new_ssl_context(dials=True)
     if ca_file:
         load_authorities(context, "sasl.jwks_ca_file", ca_file)
     else:

@@ -14,10 +14,10 @@ from ...lanes.turn_ends import at_turn_end
 
 
 class Responder:
-    """A connection. This is a base class and no protocol, because compiled code then calls ``send`` directly."""
+    """A connection. This is a base class and no protocol, because compiled code then calls ``flush_responses`` directly."""
 
     @abstractmethod
-    def send(self) -> None:
+    def flush_responses(self) -> None:
         """Send the responses that are ready."""
 
 
@@ -25,38 +25,38 @@ class TurnEnd:
     """The fetches and connections that wait for the end of this turn."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._plan_run = at_turn_end(loop, self._run)
+        self._plan_run = at_turn_end(loop, self._retry_fetches_and_flush)
         self._planned = False
         self._woken: list[Callable[[], None]] = []
         self._answered: dict[Responder, None] = {}
 
-    def retry(self, attempt: Callable[[], None]) -> None:
+    def schedule_fetch_retry(self, attempt: Callable[[], None]) -> None:
         """Make this attempt of a woken fetch. The rest of the turn may bring further records for it."""
         self._woken.append(attempt)
         if not self._planned:
-            self._plan()
+            self._schedule_run()
 
-    def send(self, connection: Responder) -> None:
+    def schedule_flush(self, connection: Responder) -> None:
         """Have this connection send its responses."""
         self._answered[connection] = None
         if not self._planned:
-            self._plan()
+            self._schedule_run()
 
     def close(self) -> None:
         """Forget all that waits."""
         self._woken.clear()
         self._answered.clear()
 
-    def _plan(self) -> None:
+    def _schedule_run(self) -> None:
         self._planned = True
         self._plan_run()
 
-    def _run(self) -> None:
+    def _retry_fetches_and_flush(self) -> None:
         woken, self._woken = self._woken, []
         for attempt in woken:
             attempt()
         answered, self._answered, self._planned = self._answered, {}, False
         if self._woken:
-            self._plan()
+            self._schedule_run()
         for connection in answered:
-            connection.send()
+            connection.flush_responses()

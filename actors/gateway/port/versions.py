@@ -16,7 +16,7 @@ from logeion.wire import apis
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import InvalidRequestError
 
-from ...metadata.features import LOG_REPORTS, MIRROR_OPTIONS, STORE, kafkas
+from ...metadata.features import LOG_REPORTS, MIRROR_OPTIONS, STORE, to_kafka_level
 from .connection import Clients, Exchange
 
 # KIP-511: the first version in which a client names its software, and the pattern for the name and version.
@@ -34,7 +34,7 @@ ZERO_SINCE = 4
 
 
 @lru_cache(maxsize=4)
-def advertised(served: frozenset[int]) -> tuple[apis.ApiVersion, ...]:
+def advertised_api_versions(served: frozenset[int]) -> tuple[apis.ApiVersion, ...]:
     """The rows of the answer, by key: the APIs that are advertised and have a handler (``served``)."""
     return tuple(
         apis.ApiVersion(api_key=api.key, min_version=api.advertised_min, max_version=api.max_version)
@@ -54,7 +54,7 @@ class Features(NamedTuple):
 NO_FEATURES = Features()
 
 
-def answer(
+def build_versions_response(
     request: apis.ApiVersionsRequest, version: int, served: Container[int], features: Features = NO_FEATURES
 ) -> apis.ApiVersionsResponse:
     """The answer to a request of a known version; from version 3 on the client's name must be valid (KIP-511)."""
@@ -63,20 +63,20 @@ def answer(
     ):
         return apis.ApiVersionsResponse(error_code=InvalidRequestError.code)
     keys = frozenset(key for key in apis.APIS if key in served)
-    response = apis.ApiVersionsResponse(api_keys=list(advertised(keys)))
+    response = apis.ApiVersionsResponse(api_keys=list(advertised_api_versions(keys)))
     own = request.client_software_name == OURS
     if features.finalised:
         response.finalized_features_epoch = features.epoch
         response.finalized_features = [
             apis.FinalizedFeatureKey(name=name, min_version_level=number, max_version_level=number)
             for name, level in sorted(features.finalised.items())
-            for number in [level if own else kafkas(name, level)]
+            for number in [level if own else to_kafka_level(name, level)]
         ]
     response.supported_features = [
         apis.SupportedFeatureKey(
             name=name,
-            min_version=lowest if own else kafkas(name, lowest),
-            max_version=highest if own else kafkas(name, highest),
+            min_version=lowest if own else to_kafka_level(name, lowest),
+            max_version=highest if own else to_kafka_level(name, highest),
         )
         for name, (lowest, highest) in sorted(features.supported.items())
         if lowest or version >= ZERO_SINCE
@@ -84,7 +84,7 @@ def answer(
     return response
 
 
-def names_librdkafka(request: apis.ApiVersionsRequest) -> bool:
+def is_from_librdkafka(request: apis.ApiVersionsRequest) -> bool:
     """Whether the client's software is librdkafka, or a binding of it."""
     return any(part in request.client_software_name or part in request.client_software_version for part in _LIBRDKAFKA)
 
@@ -93,11 +93,13 @@ async def api_versions(
     clients: Clients, exchange: Exchange, request: apis.ApiVersionsRequest
 ) -> apis.ApiVersionsResponse:
     """Handler of ApiVersions."""
-    exchange.connection.is_librdkafka = names_librdkafka(request)
-    return versions_of(clients, exchange.header, request)
+    exchange.connection.is_librdkafka = is_from_librdkafka(request)
+    return gateway_versions_response(clients, exchange.header, request)
 
 
-def versions_of(clients: Clients, header: RequestHeader, request: apis.ApiVersionsRequest) -> apis.ApiVersionsResponse:
+def gateway_versions_response(
+    clients: Clients, header: RequestHeader, request: apis.ApiVersionsRequest
+) -> apis.ApiVersionsResponse:
     """This gateway's answer, which is the same before and after authentication."""
     cluster = clients.cluster
     own = cluster.image.brokers.get(cluster.node)
@@ -105,4 +107,4 @@ def versions_of(clients: Clients, header: RequestHeader, request: apis.ApiVersio
     offered = own.features if own else {}
     supported = {name: levels for name, levels in offered.items() if name not in (LOG_REPORTS, MIRROR_OPTIONS, STORE)}
     features = Features(supported, cluster.image.features, cluster.applied)
-    return answer(request, header.api_version, clients.handlers, features)
+    return build_versions_response(request, header.api_version, clients.handlers, features)

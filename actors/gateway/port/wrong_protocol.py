@@ -45,7 +45,7 @@ PROXY = OtherProtocol(
 )
 
 
-def recognise(head: bytes) -> OtherProtocol | None:
+def detect_foreign_protocol(head: bytes) -> OtherProtocol | None:
     """The protocol of a connection that begins with these four bytes; None if it is Kafka's or unknown."""
     if head.startswith(_TLS):
         return TLS

@@ -54,7 +54,9 @@ class BatchCutter:
         self._later = later
         self._kept: dict[Hashable, dict[FileSpan, _Entry]] = {}
 
-    def cut(self, queue: Hashable, span: FileSpan, ranges: list[tuple[int, int, int]], read: Read) -> bytes:
+    def trim_to_acquired(
+        self, queue: Hashable, span: FileSpan, ranges: list[tuple[int, int, int]], read: Read
+    ) -> bytes:
         """The batch of this span, cut to the acquired ranges; no bytes if it must travel whole.
 
         ``queue`` must change with the leader epoch, because a truncated file may get other records at the same place.
@@ -79,7 +81,7 @@ class BatchCutter:
         def read_body(at: int, size: int) -> bytes:
             return body[at : at + size] if body else read(HEADER_SIZE + at, size)
 
-        return blocks.cut(ranges, read_body, min(span.size * 3 // 4, CUT_MAX)) if blocks else b""
+        return blocks.extract_sub_batch(ranges, read_body, min(span.size * 3 // 4, CUT_MAX)) if blocks else b""
 
     def _index_batch(self, batch: bytes) -> _Entry:
         room = min(int(self._limit * BODIES_PART) - self.size, DECOMPRESSED_MAX)

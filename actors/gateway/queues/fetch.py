@@ -18,15 +18,15 @@ from logeion.log.reading.view import ByteRange
 from logeion.wire import apis, errors
 from logeion.wire.buffers import Buffer, FileRange
 from logeion.wire.errors import KafkaError
-from logeion.wire.reasons import REQUEST_REASONS_MAX, bounded
+from logeion.wire.reasons import REQUEST_REASONS_MAX, make_bounded_reason
 
 from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout
 from ...metadata.image import Key
 from ...runtime.cluster.permissions import GROUP, READ
-from ..core.brokers import tell_leader
-from ..core.lane_errors import QUEUE, as_kafka
-from ..core.pace import SMALL, paced
+from ..core.brokers import add_leader_hint
+from ..core.lane_errors import QUEUE, to_kafka_error
+from ..core.pace import SMALL, iter_yielding
 from ..core.requests import error_text
 from ..port.connection import Connection, Exchange
 from ..records.fetch import LONGEST_MS
@@ -83,27 +83,27 @@ class ShareCall:
         """Send the request's acknowledgements."""
         for key, ranges in named.items():
             if ranges.typed:
-                self._acknowledge(key, ranges, renews)
+                self._acknowledge_partition(key, ranges, renews)
 
-    def _acknowledge(self, key: Key, ranges: Ranges, renews: bool) -> None:
+    def _acknowledge_partition(self, key: Key, ranges: Ranges, renews: bool) -> None:
         worker = self._worker
         try:
-            link = worker.served.get(key) or worker.link(key)
+            link = worker.served.get(key) or worker.get_or_create_link(key)
         except KafkaError as error:
             self._acknowledged[key] = error
             return
         if renews:
-            self._worker.keep_open(self._exchange.connection)
+            self._worker.defer_idle_timeout(self._exchange.connection)
         self._unanswered += 1
         link.acknowledge(worker.session.member, ranges, renews, partial(self._on_acknowledged, key))
 
     def _on_acknowledged(self, key: Key, reply: m.AnyMessage | LaneError) -> None:
-        self._acknowledged[key] = None if type(reply) is m.ProgressStored else as_kafka(reply, QUEUE)
+        self._acknowledged[key] = None if type(reply) is m.ProgressStored else to_kafka_error(reply, QUEUE)
         self._unanswered -= 1
         if not self._unanswered:
-            self.proceed()
+            self.respond_when_ready()
 
-    def proceed(self) -> None:
+    def respond_when_ready(self) -> None:
         """Answer, unless something is still under way."""
         if self._unanswered:
             return
@@ -115,7 +115,7 @@ class ShareCall:
             if error is not None:
                 result.error_code, result.error_message = self._code_and_message(error, key, result, response)
         response.responses = [apis.ShareAcknowledgeTopicResponse(*topic) for topic in topics.items()]
-        self._exchange.answer(response)
+        self._exchange.send_response(response)
 
     def _code_and_message(
         self,
@@ -127,7 +127,7 @@ class ShareCall:
         """The error's code and text. If another node leads the partition, the response names that node."""
         if isinstance(error, errors.LeaderNotAvailableError | errors.NotLeaderOrFollowerError):
             local = self._exchange.connection.local
-            tell_leader(self._cluster, local, self._cluster.image.partition(*key), result, response)
+            add_leader_hint(self._cluster, local, self._cluster.image.partition(*key), result, response)
             return errors.NotLeaderOrFollowerError.code, error_text(error)
         return error.code, error_text(error)
 
@@ -146,26 +146,26 @@ class GuestCall(ShareCall):
             group=group, member=member, epoch=request.share_session_epoch, renews=request.is_renew_ack
         )
 
-    def begin(self, named: dict[Key, Ranges]) -> None:
+    def check_session_and_acknowledge(self, named: dict[Key, Ranges]) -> None:
         """Have the request counted in its session, then send these acknowledgements."""
-        self._queues.continue_elsewhere(self._message, partial(self._on_counted, named))
+        self._queues.continue_remote_session(self._message, partial(self._on_session_checked, named))
 
-    def _on_counted(self, named: dict[Key, Ranges], error: KafkaError | None) -> None:
+    def _on_session_checked(self, named: dict[Key, Ranges], error: KafkaError | None) -> None:
         if error is not None:
-            _refuse(self._exchange, error)
+            _send_error_response(self._exchange, error)
             return
-        self._worker.follow(self._exchange.connection.rights)
+        self._worker.refresh_served_partitions(self._exchange.connection.rights)
         self.acknowledge(named, self._message.renews)
-        self._worker.end()
-        self.proceed()
+        self._worker.close_and_release_locks()
+        self.respond_when_ready()
 
-    def proceed(self) -> None:
+    def respond_when_ready(self) -> None:
         """Answer, unless something is still under way. A session closes only after its last acknowledgements."""
-        answer = super().proceed
+        answer = super().respond_when_ready
         if self._message.epoch != apis.CLOSE_SHARE_SESSION:
             answer()
         elif not self._unanswered:
-            self._queues.continue_elsewhere(replace(self._message, ends=True), lambda _: answer())
+            self._queues.continue_remote_session(replace(self._message, ends=True), lambda _: answer())
 
 
 class FetchCall(ShareCall):
@@ -197,32 +197,34 @@ class FetchCall(ShareCall):
         self._waiting_at: list[QueueLink] = []
         self._timer: asyncio.TimerHandle | None = None
         exchange.on_closed = self._abandon
-        worker.hurry = self._hurry
+        worker.hurry = self._stop_waiting
 
-    def proceed(self) -> None:
+    def respond_when_ready(self) -> None:
         """Ask the next Queue, or wait, or answer."""
         if self._busy or self._exchange.closed:
             return
         if self._waiting_at:
-            self._unregister()
+            self._unregister_waiter()
         has_room = self._records_left > 0 and self._bytes_left > 0 and len(self._grants) < GRANTS_MAX
-        if self._cluster.loop.time() < self._give_up_at and (self._seek() if has_room else self._await_starts()):
+        if self._cluster.loop.time() < self._give_up_at and (
+            self._acquire_or_wait() if has_room else self._wait_for_starting_queues()
+        ):
             return
         if not self._unanswered:
-            self._answer()
+            self._send_response()
 
-    def _seek(self) -> bool:
+    def _acquire_or_wait(self) -> bool:
         """Whether this fetch has asked a Queue, or waits for one."""
         worker = self._worker
-        worker.follow(self._exchange.connection.rights)
+        worker.refresh_served_partitions(self._exchange.connection.rights)
         idle, starting = [], set()
         for key, link in worker.served.items():
             if key in self._grants or key in self._failures:
                 continue
-            if not link.need():
+            if not link.ensure_queue_started():
                 starting.add(key)
             elif not link.dry:
-                self._acquire(link)
+                self._acquire_records(link)
                 return True
             idle.append(link)
         until = self._give_up_at if starting else self._wait_until
@@ -230,60 +232,60 @@ class FetchCall(ShareCall):
         may_answer = (self._grants or worker.has_news) and starting.isdisjoint(self._new)
         if may_answer or not worker.served or self._cluster.loop.time() >= until:
             return False
-        self._register(idle, until)
+        self._register_waiter(idle, until)
         return True
 
     # Waiting
 
-    def _await_starts(self) -> bool:
+    def _wait_for_starting_queues(self) -> bool:
         """Whether this fetch waits for the Queue of a new partition. It does so even without room for records."""
         links = [self._worker.served.get(key) for key in self._new if key not in self._failures]
-        starting = [link for link in dict.fromkeys(links) if link is not None and not link.need()]
+        starting = [link for link in dict.fromkeys(links) if link is not None and not link.ensure_queue_started()]
         if starting:
-            self._register(starting, self._give_up_at)
+            self._register_waiter(starting, self._give_up_at)
         return bool(starting)
 
-    def _register(self, links: list[QueueLink], until: float) -> None:
+    def _register_waiter(self, links: list[QueueLink], until: float) -> None:
         self._waiting_at = links
         for link in links:
             link.waiters[self] = None
         if self._timer is not None:
             self._timer.cancel()
         # One millisecond later, so that rounding never wakes the fetch before its time.
-        self._timer = self._cluster.after(until + 0.001 - self._cluster.loop.time(), self.proceed)
+        self._timer = self._cluster.call_later(until + 0.001 - self._cluster.loop.time(), self.respond_when_ready)
 
-    def _unregister(self) -> None:
+    def _unregister_waiter(self) -> None:
         for link in self._waiting_at:
             del link.waiters[self]
         self._waiting_at = []
 
-    def offer(self, link: QueueLink) -> bool:
+    def on_records_available(self, link: QueueLink) -> bool:
         """The link may have records. Returns whether this fetch has asked for them."""
-        self._unregister()
-        self._worker.follow(self._exchange.connection.rights)
-        if self._worker.served.get(link.key) is link and link.need():
-            self._acquire(link)
+        self._unregister_waiter()
+        self._worker.refresh_served_partitions(self._exchange.connection.rights)
+        if self._worker.served.get(link.key) is link and link.ensure_queue_started():
+            self._acquire_records(link)
             return True
         # Not at once: this fetch might wait at the link again, and be offered its records for ever.
-        self._cluster.loop.call_soon(self.proceed)
+        self._cluster.loop.call_soon(self.respond_when_ready)
         return False
 
-    def link_changed(self, link: QueueLink, failure: LaneError | None) -> None:
+    def on_link_changed(self, link: QueueLink, failure: LaneError | None) -> None:
         """The link's Queue has started or ended, or could not start."""
         if failure is not None:
             self._failures[link.key] = errors.NotLeaderOrFollowerError(str(failure))
-        self._unregister()
-        self._cluster.loop.call_soon(self.proceed)
+        self._unregister_waiter()
+        self._cluster.loop.call_soon(self.respond_when_ready)
 
-    def _hurry(self) -> None:
+    def _stop_waiting(self) -> None:
         """The member's next request has come, or its session has ended. That must not wait for this fetch."""
         self._give_up_at = self._cluster.loop.time()
-        self._unregister()
-        self.proceed()
+        self._unregister_waiter()
+        self.respond_when_ready()
 
     # Records
 
-    def _acquire(self, link: QueueLink) -> None:
+    def _acquire_records(self, link: QueueLink) -> None:
         assert link.lane is not None
         self._busy = True
         on_reply = partial(self._on_acquired, link, link.lane)
@@ -292,17 +294,17 @@ class FetchCall(ShareCall):
     def _on_acquired(self, link: QueueLink, lane: Lane, reply: m.AnyMessage | LaneError) -> None:
         self._busy = False
         if type(reply) is m.Acquired:
-            if reply.ranges and not self._take(link, lane, reply):
-                self._give_back(lane, reply.ranges)
+            if reply.ranges and not self._try_add_acquired_records(link, lane, reply):
+                self._return_unsent_records(lane, reply.ranges)
         elif not isinstance(reply, LaneClosed):
-            self._failures[link.key] = as_kafka(reply, QUEUE)
+            self._failures[link.key] = to_kafka_error(reply, QUEUE)
             connection = self._worker.session.connection
             if type(reply) is LaneTimeout and not self._worker.ended and isinstance(connection, Connection):
                 # The late answer may have locks that the member never hears of. They end with the member's connection.
-                connection.refuse("a queue did not answer this member's fetch in time")
-        self.proceed()
+                connection.close_with_warning("a queue did not answer this member's fetch in time")
+        self.respond_when_ready()
 
-    def _take(self, link: QueueLink, lane: Lane, acquired: m.Acquired) -> bool:
+    def _try_add_acquired_records(self, link: QueueLink, lane: Lane, acquired: m.Acquired) -> bool:
         """Whether these records go into the response."""
         key, served, size = link.key, self._worker.served, sum(map(_SIZE, acquired.spans))
         if self._exchange.closed or key not in served:
@@ -314,7 +316,7 @@ class FetchCall(ShareCall):
             records = link.recent[1]
         else:
             try:
-                records = self._read(link, lane, acquired)
+                records = self._read_acquired_records(link, lane, acquired)
             except (errors.StorageError, OSError) as error:
                 self._failures[key] = errors.KafkaStorageError(str(error))
                 return False
@@ -325,7 +327,7 @@ class FetchCall(ShareCall):
             elif size <= BATCH_MAX and not self._slices:
                 link.recent = acquired.spans, records
         self._grants[key] = Grant(lane, acquired.ranges, records)
-        self._worker.keep_open(self._exchange.connection)
+        self._worker.defer_idle_timeout(self._exchange.connection)
         for first, last, _ in acquired.ranges:
             self._records_left -= last - first + 1
         self._bytes_left -= size
@@ -336,13 +338,15 @@ class FetchCall(ShareCall):
         traffic.bytes_out += size
         return True
 
-    def _read(self, link: QueueLink, lane: Lane, acquired: m.Acquired) -> list[Buffer]:
+    def _read_acquired_records(self, link: QueueLink, lane: Lane, acquired: m.Acquired) -> list[Buffer]:
         """The bytes to send for these records; none if a file was replaced, or the topic deleted."""
         files = self._cluster.system.files
         records: list[Buffer] = []
         for span in acquired.spans:
             if span.sparse:
-                cut = link.cutter.cut(lane, span, acquired.ranges, partial(self._read_cached, link.key, span))
+                cut = link.cutter.trim_to_acquired(
+                    lane, span, acquired.ranges, partial(self._read_cached, link.key, span)
+                )
                 if cut:
                     records.append(cut)
                     continue
@@ -365,9 +369,9 @@ class FetchCall(ShareCall):
         if topic is None:
             return None
         if span.chunk:
-            return self._partitions.sources.remote.span(span)
-        view = self._partitions.link(topic, key[1]).source.view
-        return view.span(span.segment, span.identity, span.position, span.size, span.first_offset)
+            return self._partitions.sources.remote.open_span(span)
+        view = self._partitions.get_or_create_link(topic, key[1]).source.view
+        return view.reopen_range(span.segment, span.identity, span.position, span.size, span.first_offset)
 
     def _read_cached(self, key: Key, span: m.FileSpan, at: int, size: int) -> bytes:
         """A part of a span; no bytes unless it is in the page cache."""
@@ -380,14 +384,14 @@ class FetchCall(ShareCall):
         finally:
             piece.release()
 
-    def _give_back(self, lane: Lane, ranges: list[tuple[int, int, int]]) -> None:
+    def _return_unsent_records(self, lane: Lane, ranges: list[tuple[int, int, int]]) -> None:
         # The end of a session releases all its locks. By now the member's next session may have these records.
         if not self._worker.ended:
             lane.tell(m.ReturnUnsent(member=self._worker.session.member, ranges=ranges))
 
     # The end
 
-    def _answer(self) -> None:
+    def _send_response(self) -> None:
         worker = self._worker
         response = apis.ShareFetchResponse(acquisition_lock_timeout_ms=worker.settings.lock_ms)
         problems = {} if worker.ended else self._failures | worker.objections
@@ -409,35 +413,35 @@ class FetchCall(ShareCall):
                 result.error_code, result.error_message = self._code_and_message(error, key, result, response)
         response.responses = [apis.ShareFetchTopicResponse(*topic) for topic in topics.items()]
         self._exchange.small &= len(problems) <= SMALL
-        self._finish()
+        self._cancel_waits()
         self._busy, self._exchange.on_closed = True, None
-        send = partial(self._exchange.answer, response, self._release if self._slices else None)
-        if self._slices and (missing := self._partitions.cold.missing(self._slices)):
-            self._partitions.loaded.load(self._exchange, self._slices, missing, send)
+        send = partial(self._exchange.send_response, response, self._release_slices if self._slices else None)
+        if self._slices and (missing := self._partitions.cold.uncached_slices(self._slices)):
+            self._partitions.loaded.load_then_send(self._exchange, self._slices, missing, send)
         else:
             send()
 
     def _abandon(self) -> None:
-        self._finish()
-        self._release()
+        self._cancel_waits()
+        self._release_slices()
         for grant in self._grants.values():
-            self._give_back(grant.lane, grant.ranges)
+            self._return_unsent_records(grant.lane, grant.ranges)
 
-    def _finish(self) -> None:
-        self._unregister()
+    def _cancel_waits(self) -> None:
+        self._unregister_waiter()
         if self._timer is not None:
             self._timer.cancel()
-        if self._worker.hurry == self._hurry:
+        if self._worker.hurry == self._stop_waiting:
             self._worker.hurry = None
 
-    def _release(self) -> None:
+    def _release_slices(self) -> None:
         self._partitions.loaded.release(self._exchange)
         slices, self._slices = self._slices, []
         for piece in slices:
             piece.release()
 
 
-def _acknowledgements(request: Request) -> dict[Key, Ranges]:
+def _parse_acknowledgements(request: Request) -> dict[Key, Ranges]:
     """The request's partitions, each with its acknowledgements."""
     found: dict[Key, Ranges] = {}
     reasons = 0
@@ -450,7 +454,7 @@ def _acknowledgements(request: Request) -> dict[Key, Ranges]:
                 if batch.unstarted:
                     ranges.unstarted.add(batch.first_offset)
                 if (batch.exception or batch.reason) and reasons < REQUEST_REASONS_MAX:
-                    ranges.reasons[batch.first_offset] = bounded(batch.exception, batch.reason)
+                    ranges.reasons[batch.first_offset] = make_bounded_reason(batch.exception, batch.reason)
                     reasons += 1
     return found
 
@@ -464,64 +468,66 @@ def _check_fetch(request: apis.ShareFetchRequest, acknowledges: bool) -> None:
         raise errors.InvalidRequestError(f"{request.share_acquire_mode} is no mode of acquiring records")
 
 
-def _begin(
+def _begin_share_call(
     queues: Queues, partitions: Partitions, exchange: Exchange, request: Request, named: dict[Key, Ranges]
 ) -> tuple[ShareCall, Worker]:
     """Count the request in its session. Raises ``KafkaError``, and then changes nothing."""
     connection, epoch = exchange.connection, request.share_session_epoch
     member = (request.group_id or "", request.member_id or "")
     queues.check_enabled()
-    if denial := connection.rights.denial(READ, GROUP, member[0]):
+    if denial := connection.rights.authorization_error(READ, GROUP, member[0]):
         raise denial
     if isinstance(request, apis.ShareFetchRequest):
         _check_fetch(request, any(ranges.typed for ranges in named.values()))
         forgotten = [(topic.topic_id, number) for topic in request.forgotten_topics_data for number in topic.partitions]
-        session, new = queues.sessions.visit(*member, epoch, connection, named, forgotten)
+        session, new = queues.sessions.open_or_continue(*member, epoch, connection, named, forgotten)
     elif epoch == apis.OPEN_SHARE_SESSION:
         raise errors.InvalidShareSessionEpochError("only a fetch can open a session")
     else:
-        session, new = queues.sessions.visit(*member, epoch, connection)
+        session, new = queues.sessions.open_or_continue(*member, epoch, connection)
     worker = session.served
     if worker.hurry is not None:
         worker.hurry()
-    worker.follow(connection.rights)
+    worker.refresh_served_partitions(connection.rights)
     if isinstance(request, apis.ShareFetchRequest):
         return FetchCall(partitions, exchange, worker, request, new), worker
     return ShareCall(partitions, exchange, worker), worker
 
 
-def _refuse(exchange: Exchange, error: KafkaError) -> None:
+def _send_error_response(exchange: Exchange, error: KafkaError) -> None:
     fetches = isinstance(exchange.request, apis.ShareFetchRequest)
     response = apis.ShareFetchResponse if fetches else apis.ShareAcknowledgeResponse
     if isinstance(error, errors.ShareSessionLimitReachedError):
         setting = SESSIONS_LIMIT if SESSIONS_LIMIT in str(error) else "the fixed limit on share sessions"
-        exchange.connection.cluster.limit_reports.refused(setting, str(error))
-    exchange.answer(response(error_code=error.code, error_message=error_text(error)))
+        exchange.connection.cluster.limit_reports.report_refusal(setting, str(error))
+    exchange.send_response(response(error_code=error.code, error_message=error_text(error)))
 
 
-def share_request(queues: Queues, partitions: Partitions, exchange: Exchange, request: Request) -> None:
+def handle_share_request(queues: Queues, partitions: Partitions, exchange: Exchange, request: Request) -> None:
     """Handler of ShareFetch and ShareAcknowledge."""
-    named = _acknowledgements(request)
+    named = _parse_acknowledgements(request)
     try:
-        call, worker = _begin(queues, partitions, exchange, request, named)
+        call, worker = _begin_share_call(queues, partitions, exchange, request, named)
     except KafkaError as error:
         if isinstance(error, errors.ShareSessionNotFoundError) and isinstance(request, apis.ShareAcknowledgeRequest):
-            GuestCall(queues, partitions, exchange, request).begin(named)
+            GuestCall(queues, partitions, exchange, request).check_session_and_acknowledge(named)
         else:
-            _refuse(exchange, error)
+            _send_error_response(exchange, error)
         return
     call.acknowledge(named, request.is_renew_ack)
     if request.share_session_epoch == apis.CLOSE_SHARE_SESSION:
         queues.end_session(worker.session)
-    call.proceed()
+    call.respond_when_ready()
 
 
-async def share_request_in_steps(queues: Queues, partitions: Partitions, exchange: Exchange, request: Request) -> None:
+async def handle_large_share_request(
+    queues: Queues, partitions: Partitions, exchange: Exchange, request: Request
+) -> None:
     """Handler of a large ShareFetch or ShareAcknowledge. Within the limits, one step can handle it."""
     forgotten = request.forgotten_topics_data if isinstance(request, apis.ShareFetchRequest) else []
     named = max(
-        sum([len(topic.partitions) or 1 async for topic in paced(request.topics)]),
-        sum([len(topic.partitions) or 1 async for topic in paced(forgotten)]),
+        sum([len(topic.partitions) or 1 async for topic in iter_yielding(request.topics)]),
+        sum([len(topic.partitions) or 1 async for topic in iter_yielding(forgotten)]),
     )
     asked = [partition for topic in request.topics for partition in topic.partitions] if named <= PARTITIONS_MAX else []
     ranges = sum(len(partition.acknowledgement_batches) for partition in asked)
@@ -532,6 +538,8 @@ async def share_request_in_steps(queues: Queues, partitions: Partitions, exchang
         or sum(len(batch.acknowledge_types) for batch in batches) > TYPES_MAX
     ):
         most = f"{PARTITIONS_MAX} partitions, {RANGES_MAX} ranges and {TYPES_MAX} types of acknowledgements"
-        _refuse(exchange, errors.InvalidRequestError(f"a request may have at most {most}: split it into several"))
+        _send_error_response(
+            exchange, errors.InvalidRequestError(f"a request may have at most {most}: split it into several")
+        )
     elif not exchange.closed:
-        share_request(queues, partitions, exchange, request)
+        handle_share_request(queues, partitions, exchange, request)

@@ -18,7 +18,7 @@ from logeion.wire.reasons import Reason
 
 from ... import messages as m
 from ...backoff import Backoff
-from ...lanes.lane import Lane, LaneClosed, LaneError, OnReply, refuse
+from ...lanes.lane import Lane, LaneClosed, LaneError, OnReply, refuse_unknown_message
 from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
 from ...metadata.image import Key
@@ -53,10 +53,10 @@ class Ranges(NamedTuple):
 class Waiter(Protocol):
     """A fetch that waits at links. Each of these calls takes it out of all of them."""
 
-    def offer(self, link: QueueLink) -> bool:
+    def on_records_available(self, link: QueueLink) -> bool:
         """The link may have records. Returns whether the fetch has asked for them."""
 
-    def link_changed(self, link: QueueLink, failure: LaneError | None) -> None:
+    def on_link_changed(self, link: QueueLink, failure: LaneError | None) -> None:
         """The link's Queue has started or ended, or could not start."""
 
 
@@ -86,72 +86,72 @@ class QueueLink:
         if configs != self._configs:
             self._configs, self.dry = dict(configs), False
 
-    def need(self) -> bool:
+    def ensure_queue_started(self) -> bool:
         """Whether the Queue serves. If it does not, it is started."""
         if not self._starting and (self.lane is None or self.lane.closed):
             self._starting = True
-            self._links.pool.use(self, self._load, self.lost)
+            self._links.pool.run_when_connected(self, self._request_progress_load, self.on_lane_lost)
         return not self._starting
 
-    def _load(self, lane: Lane) -> None:
+    def _request_progress_load(self, lane: Lane) -> None:
         """A Queue loads its progress at its first Acquire, and a new group then fixes its start.
 
         So every Queue gets an Acquire of no records at once, and the Queues of a session load at the same time.
         """
 
-        def loaded(reply: m.AnyMessage | LaneError) -> None:
+        def on_progress_loaded(reply: m.AnyMessage | LaneError) -> None:
             if isinstance(reply, LaneError):
-                self.lost(None if isinstance(reply, LaneClosed) else reply)
+                self.on_lane_lost(None if isinstance(reply, LaneClosed) else reply)
                 return
             self.lane, self.dry, self._starting = lane, False, False
             for waiter in list(self.waiters):
-                waiter.link_changed(self, None)
+                waiter.on_link_changed(self, None)
 
         message = m.Acquire(member="", max_records=0, max_bytes=0, configs=self._configs)
-        self._suspicion.call(lane, message, on_reply=loaded, timeout_s=ANSWER_S, probe=_PROBE)
+        self._suspicion.call(lane, message, on_reply=on_progress_loaded, timeout_s=ANSWER_S, probe=_PROBE)
 
-    def lost(self, failure: LaneError | None = None) -> None:
+    def on_lane_lost(self, failure: LaneError | None = None) -> None:
         """The lane has closed, or the Queue could not start."""
         self.lane, self.recent, self._starting = None, None, False
         for waiter in list(self.waiters):
-            waiter.link_changed(self, failure)
+            waiter.on_link_changed(self, failure)
 
     def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         """Take the Queue's word that it has records again."""
         if type(message) is m.RecordsAvailable:
             self.dry = False
-            self._wake(1)
+            self._wake_waiters(1)
         else:
-            refuse(lane, request, message)
+            refuse_unknown_message(lane, request, message)
 
-    def _wake(self, count: int) -> None:
+    def _wake_waiters(self, count: int) -> None:
         while count and self.waiters:
-            count -= next(iter(self.waiters)).offer(self)
+            count -= next(iter(self.waiters)).on_records_available(self)
 
     def acquire(self, member: str, max_records: int, max_bytes: int, exact: bool, on_reply: OnReply) -> None:
         """Ask for records. The lane must be open."""
         lane = self.lane
         assert lane is not None
 
-        def answered(reply: m.AnyMessage | LaneError) -> None:
-            self._suspicion.end(watch)
+        def on_response(reply: m.AnyMessage | LaneError) -> None:
+            self._suspicion.unwatch_request(watch)
             self.dry = type(reply) is m.Acquired and not reply.more
             on_reply(reply)
             if self.waiters and not self.dry:
-                self._wake(WOKEN_BY_MORE)
+                self._wake_waiters(WOKEN_BY_MORE)
 
-        watch = self._suspicion.begin(lane, _PROBE)
+        watch = self._suspicion.watch_request(lane, _PROBE)
         message = m.Acquire(
             member=member, max_records=max_records, max_bytes=max_bytes, exact=exact, configs=self._configs
         )
-        lane.call(message, on_reply=answered, timeout_s=ANSWER_S)
+        lane.call(message, on_reply=on_response, timeout_s=ANSWER_S)
 
     def acknowledge(self, member: str, ranges: Ranges, renews: bool, on_reply: OnReply) -> None:
         """Send acknowledgements, after a dial if need be."""
 
-        def answered(reply: m.AnyMessage | LaneError) -> None:
+        def on_response(reply: m.AnyMessage | LaneError) -> None:
             on_reply(reply)
-            self._links.leave(self)
+            self._links.release_link(self)
 
         self.users += 1
         message = m.Acknowledge(
@@ -163,9 +163,9 @@ class QueueLink:
             unstarted=ranges.unstarted,
         )
         if self.lane is not None:
-            self.lane.call(message, on_reply=answered, timeout_s=ANSWER_S)
+            self.lane.call(message, on_reply=on_response, timeout_s=ANSWER_S)
         else:
-            self._links.pool.call(self, message, answered, ANSWER_S)
+            self._links.pool.call(self, message, on_response, ANSWER_S)
 
 
 class QueueLinks:
@@ -173,13 +173,13 @@ class QueueLinks:
 
     def __init__(self, cluster: ClusterView, prepare: Callable[[Deadline], Awaitable[object]]) -> None:
         self.cluster = cluster
-        self.pool: LanePool[QueueLink] = LanePool(cluster.loop, self._dial, on_closed=QueueLink.lost)
-        self.cutter: BatchCutter = BatchCutter(cluster.config.memory().cut_batches, cluster.after)
+        self.pool: LanePool[QueueLink] = LanePool(cluster.loop, self._dial, on_closed=QueueLink.on_lane_lost)
+        self.cutter: BatchCutter = BatchCutter(cluster.config.memory_budget().job_batch_cache_bytes, cluster.call_later)
         self._prepare = prepare
         self._links: dict[tuple[str, Key], QueueLink] = {}
         self._log_limit = LogLimit(cluster.loop.time)
 
-    def use(self, group: str, key: Key) -> QueueLink:
+    def acquire_link(self, group: str, key: Key) -> QueueLink:
         """The link, with one more user."""
         link = self._links.get((group, key))
         if link is None:
@@ -187,14 +187,14 @@ class QueueLinks:
         link.users += 1
         return link
 
-    def leave(self, link: QueueLink) -> None:
+    def release_link(self, link: QueueLink) -> None:
         """The link has one user fewer. The last one closes the lane, so that the Queue can end."""
         link.users -= 1
         if not link.users:
             del self._links[link.group, link.key]
-            self.pool.retire(link, "no session uses this queue")
+            self.pool.close_when_drained(link, "no session uses this queue")
 
-    def refused(self, message: m.QueueRefused) -> None:
+    def on_queue_refused(self, message: m.QueueRefused) -> None:
         """Node does not start a Queue."""
         if (link := self._links.get((message.group, (message.topic_id, message.partition)))) is not None:
             link.refusal = message.cause
@@ -207,20 +207,22 @@ class QueueLinks:
             raise LaneClosed(str(error)) from error
         name, run_dir = queue_socket(link.group, topic_id, partition), cluster.data_dir / "run"
         link.refusal, backoff, remind_at = "", Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S, growth=1.5), 0.0
-        while deadline.left and not link.refusal:
+        while deadline.remaining_s and not link.refusal:
             state = cluster.image.partition(topic_id, partition)
             if state is None or state.leader != cluster.node:
                 raise LaneClosed("this node does not lead the partition any more")
             route = Route(topic_id, partition, state.leader, state.leader_epoch)
             with suppress(LaneClosed):  # the Queue does not run yet
-                lane = await dial_leader(cluster.system, route, name, run_dir, link.on_message, timeout_s=deadline.left)
+                lane = await dial_leader(
+                    cluster.system, route, name, run_dir, link.on_message, timeout_s=deadline.remaining_s
+                )
                 lane.requests_max = UNANSWERED_MAX
                 return lane
             if cluster.loop.time() >= remind_at:
                 remind_at = cluster.loop.time() + REMIND_S
                 cluster.tell_node(m.EnsureQueue(group=link.group, topic_id=topic_id, partition=partition))
-            await asyncio.sleep(backoff.next())
+            await asyncio.sleep(backoff.next_delay_s())
         cause = link.refusal or f"it did not answer within {START_S:.0f} s"
-        if self._log_limit.due("queues", cause):
+        if self._log_limit.should_log("queues", cause):
             log.warning("the queue of group %r cannot start: %s", link.group[:200], cause)
         raise LaneClosed(f"the queue cannot start: {cause}")

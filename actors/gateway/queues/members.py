@@ -8,10 +8,16 @@ from logeion.wire.errors import KafkaError
 from ... import messages as m
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import GROUP, NOT_ASKED
-from ..core.pace import paced
-from ..core.requests import Deadline, each_once, error_text
-from ..groups.admin import SHARE, TIMEOUT_S, described_assignment, description
-from ..groups.membership import ANSWER_S, check_subscription, heartbeat_assignment, host_of, report_if_full
+from ..core.pace import iter_yielding
+from ..core.requests import Deadline, error_text, map_deduplicated
+from ..groups.admin import SHARE, TIMEOUT_S, describe_assignment, fetch_group_description
+from ..groups.membership import (
+    ANSWER_S,
+    check_subscription,
+    format_client_host,
+    heartbeat_assignment,
+    report_if_group_full,
+)
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from .routing import Queues
@@ -27,7 +33,7 @@ async def share_group_heartbeat(
         member_id=request.member_id,
         member_epoch=request.member_epoch,
         client_id=exchange.header.client_id or "",
-        client_host=host_of(exchange.connection),
+        client_host=format_client_host(exchange.connection),
         rack_id=request.rack_id,
         subscribed_topics=request.subscribed_topic_names,
     )
@@ -35,11 +41,11 @@ async def share_group_heartbeat(
         queues.check_enabled()
         check_ids(request.group_id, request.member_id)
         await check_subscription(cluster, request.subscribed_topic_names or [])
-        queues.expect_fetches()
-        answer = await groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
+        queues.precreate_state_topic()
+        answer = await groups.call_coordinator(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
     except KafkaError as error:
         answer = m.ConsumerHeartbeatAnswered(code=error.code, reason=str(error))
-    report_if_full(cluster, request.group_id, answer.code, "groups.share_max_size")
+    report_if_group_full(cluster, request.group_id, answer.code, "groups.share_max_size")
     return apis.ShareGroupHeartbeatResponse(
         error_code=answer.code,
         error_message=error_text(answer.reason or ""),
@@ -57,13 +63,13 @@ async def share_group_describe(
     rights = exchange.connection.rights
     deadline = Deadline(TIMEOUT_S)
 
-    async def describe(group: str) -> apis.ShareGroupDescribedGroup:
+    async def describe_group(group: str) -> apis.ShareGroupDescribedGroup:
         try:
             queues.check_enabled()
-            found = await description(groups, group, SHARE, deadline)
+            found = await fetch_group_description(groups, group, SHARE, deadline)
         except KafkaError as error:
             return apis.ShareGroupDescribedGroup(group_id=group, error_code=error.code, error_message=error_text(error))
-        topics = {topic.name: topic async for topic in paced(found.topics)}
+        topics = {topic.name: topic async for topic in iter_yielding(found.topics)}
         return apis.ShareGroupDescribedGroup(
             group_id=group,
             group_state=found.state,
@@ -78,13 +84,13 @@ async def share_group_describe(
                     client_id=member.client_id,
                     client_host=member.client_host,
                     subscribed_topic_names=member.subscribed_topics,
-                    assignment=await described_assignment(filter(None, map(topics.get, member.subscribed_topics))),
+                    assignment=await describe_assignment(filter(None, map(topics.get, member.subscribed_topics))),
                 )
-                async for member in paced(found.members)
+                async for member in iter_yielding(found.members)
             ],
-            authorized_operations=rights.operations(GROUP, group)
+            authorized_operations=rights.authorized_operations(GROUP, group)
             if request.include_authorized_operations
             else NOT_ASKED,
         )
 
-    return apis.ShareGroupDescribeResponse(groups=await each_once(request.group_ids, describe))
+    return apis.ShareGroupDescribeResponse(groups=await map_deduplicated(request.group_ids, describe_group))

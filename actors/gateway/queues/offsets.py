@@ -13,9 +13,9 @@ from logeion.wire.errors import KafkaError
 from ... import messages as m
 from ...metadata.image import Key, Topic
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import paced
-from ..core.requests import Deadline, each_once, error_text, most_named
-from ..groups.admin import SHARE, TIMEOUT_S, description
+from ..core.pace import iter_yielding
+from ..core.requests import Deadline, error_text, map_deduplicated, max_items_per_request
+from ..groups.admin import SHARE, TIMEOUT_S, fetch_group_description
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from .routing import Queues
@@ -29,42 +29,44 @@ ARCHIVING_MAX = 200_000
 OFFSET_MAX, DELIVERIES_MAX = 2**62, 32
 
 
-def _check(queues: Queues, group: str) -> None:
+def _check_enabled_and_group_id(queues: Queues, group: str) -> None:
     queues.check_enabled()
     if not group:
         raise errors.InvalidGroupIdError("a group's id is empty")
 
 
-def _topic(cluster: ClusterView, name: str) -> Topic:
+def _require_topic(cluster: ClusterView, name: str) -> Topic:
     topic = cluster.image.topic(name)
     if topic is None or topic.internal:
         raise errors.UnknownTopicOrPartitionError("there is no such topic")
     return topic
 
 
-async def _entries(
+async def _fetch_queue_entries(
     queues: Queues, group: str, deadline: Deadline, *, progress: bool = False
 ) -> dict[Key, m.QueueEntry]:
-    if not queues.used:
+    if not queues.has_state_topic:
         return {}
     question = m.DescribeQueues(group=group, with_progress=progress)
-    found = await queues.ask_store(group, question, m.QueuesDescribed, deadline)
-    return {(entry.topic_id, entry.partition): entry async for entry in paced(found.entries)}
+    found = await queues.call_queue_store(group, question, m.QueuesDescribed, deadline)
+    return {(entry.topic_id, entry.partition): entry async for entry in iter_yielding(found.entries)}
 
 
-async def _all_topics(
+async def _all_group_topics(
     cluster: ClusterView, group: m.GroupDescribed, entries: dict[Key, m.QueueEntry]
 ) -> list[apis.DescribeShareGroupOffsetsRequestTopic]:
     """The topics that the group has progress in or was assigned, with all their partitions."""
-    ids = {topic_id async for topic_id, _ in paced(entries)} | {topic.topic_id async for topic in paced(group.topics)}
+    ids = {topic_id async for topic_id, _ in iter_yielding(entries)} | {
+        topic.topic_id async for topic in iter_yielding(group.topics)
+    }
     topics = sorted(filter(None, map(cluster.image.topics.get, ids)), key=lambda topic: topic.name)
     return [
         apis.DescribeShareGroupOffsetsRequestTopic(topic.name, sorted(topic.partitions))
-        async for topic in paced(topics)
+        async for topic in iter_yielding(topics)
     ]
 
 
-async def _described(number: int, entry: m.QueueEntry | None, counts: bool) -> Described:
+async def _describe_partition(number: int, entry: m.QueueEntry | None, counts: bool) -> Described:
     if entry is None:
         return Described(partition_index=number, leader_epoch=-1)
     result = Described(partition_index=number, start_offset=entry.start, leader_epoch=entry.leader_epoch, lag=entry.lag)
@@ -73,7 +75,7 @@ async def _described(number: int, entry: m.QueueEntry | None, counts: bool) -> D
             entry.waiting, entry.locked, entry.delayed, entry.dead, entry.archiving, entry.deleted
         )
     if (progress := entry.progress) is not None:
-        ranges = [apis.ShareStoredRange(*astuple(stored)) async for stored in paced(progress.ranges)]
+        ranges = [apis.ShareStoredRange(*astuple(stored)) async for stored in iter_yielding(progress.ranges)]
         result.progress = apis.ShareProgress(progress.end, progress.dead, ranges)
     return result
 
@@ -88,43 +90,47 @@ async def describe_share_group_offsets(
     """Handler of DescribeShareGroupOffsets. A partition without progress has the start offset -1, as in Kafka."""
     deadline = Deadline(TIMEOUT_S)
 
-    async def describe(
+    async def describe_group_offsets(
         asked: apis.DescribeShareGroupOffsetsRequestGroup,
     ) -> apis.DescribeShareGroupOffsetsResponseGroup:
         name = asked.group_id
         result = apis.DescribeShareGroupOffsetsResponseGroup(group_id=name)
         try:
-            _check(queues, name)
-            group = await groups.ask_reader(name, m.DescribeGroup(group=name), m.GroupDescribed, deadline)
-            entries = await _entries(queues, name, deadline, progress=request.include_progress)
+            _check_enabled_and_group_id(queues, name)
+            group = await groups.query_coordinator_or_index(
+                name, m.DescribeGroup(group=name), m.GroupDescribed, deadline
+            )
+            entries = await _fetch_queue_entries(queues, name, deadline, progress=request.include_progress)
         except KafkaError as error:
             result.error_code, result.error_message = error.code, error_text(error)
             return result
         # A request may name one partition many times.
         named: set[tuple[str, int]] = set()
-        async for wanted in paced(await _all_topics(cluster, group, entries) if asked.topics is None else asked.topics):
+        async for wanted in iter_yielding(
+            await _all_group_topics(cluster, group, entries) if asked.topics is None else asked.topics
+        ):
             topic = cluster.image.topic(wanted.topic_name)
             answer = apis.DescribeShareGroupOffsetsResponseTopic(
                 wanted.topic_name, topic.topic_id if topic else apis.ZERO_UUID
             )
             result.topics.append(answer)
-            async for number in paced(wanted.partitions):
+            async for number in iter_yielding(wanted.partitions):
                 if (wanted.topic_name, number) not in named:
                     named.add((wanted.topic_name, number))
                     entry = entries.get((answer.topic_id, number))
-                    answer.partitions.append(await _described(number, entry, request.include_counts))
+                    answer.partitions.append(await _describe_partition(number, entry, request.include_counts))
         return result
 
-    return apis.DescribeShareGroupOffsetsResponse(groups=await each_once(request.groups, describe))
+    return apis.DescribeShareGroupOffsetsResponse(groups=await map_deduplicated(request.groups, describe_group_offsets))
 
 
-async def _progress(asked: apis.AlterShareGroupOffsetsRequestPartition) -> m.QueueProgress:
+async def _parse_progress(asked: apis.AlterShareGroupOffsetsRequestPartition) -> m.QueueProgress:
     """The progress that the request sets. Raises ``InvalidRequestError`` for one that no Queue could have stored."""
     given = asked.progress or apis.ShareProgress(end=asked.start_offset)
     if not 0 <= given.end <= OFFSET_MAX or not 0 <= given.dead <= OFFSET_MAX:
         raise errors.InvalidRequestError(f"offsets and counts must be between 0 and {OFFSET_MAX}")
     ranges, behind, archiving = [], 0, 0
-    async for given_range in paced(given.ranges):
+    async for given_range in iter_yielding(given.ranges):
         archiving += given_range.last_offset - given_range.first_offset + 1 if given_range.state == m.ARCHIVING else 0
         known = given_range.state in (m.AVAILABLE, m.ARCHIVING) and 0 <= given_range.delivery_count <= DELIVERIES_MAX
         if archiving > ARCHIVING_MAX:
@@ -142,7 +148,7 @@ async def _progress(asked: apis.AlterShareGroupOffsetsRequestPartition) -> m.Que
 
 async def _change_topics(groups: Groups, message: m.ChangeShareTopics, deadline: Deadline) -> None:
     """Raises ``KafkaError`` unless this is a share group without members."""
-    code = (await groups.ask(message.group, message, m.GroupAnswered, deadline.left)).code
+    code = (await groups.call_coordinator(message.group, message, m.GroupAnswered, deadline.remaining_s)).code
     if code == errors.NonEmptyGroupError.code:
         raise errors.NonEmptyGroupError("the group has members: stop them first")
     if code:
@@ -161,30 +167,30 @@ async def alter_share_group_offsets(
     response = apis.AlterShareGroupOffsetsResponse()
     resets: dict[Key, m.QueueProgress] = {}
     names: dict[str, None] = {}
-    async for wanted in paced(request.topics):
+    async for wanted in iter_yielding(request.topics):
         answer = apis.AlterShareGroupOffsetsResponseTopic(wanted.topic_name)
         response.responses.append(answer)
-        async for asked in paced(wanted.partitions):
+        async for asked in iter_yielding(wanted.partitions):
             result = apis.AlterShareGroupOffsetsResponsePartition(asked.partition_index)
             answer.partitions.append(result)
             try:
-                topic = _topic(cluster, wanted.topic_name)
+                topic = _require_topic(cluster, wanted.topic_name)
                 answer.topic_id = topic.topic_id
                 if asked.partition_index not in topic.partitions:
                     raise errors.UnknownTopicOrPartitionError("the topic has no such partition")
-                resets[topic.topic_id, asked.partition_index] = await _progress(asked)
+                resets[topic.topic_id, asked.partition_index] = await _parse_progress(asked)
                 names[topic.name] = None
             except KafkaError as error:
                 result.error_code, result.error_message = error.code, error_text(error)
     try:
-        _check(queues, group)
-        if sum([len(progress.ranges) async for progress in paced(resets.values())]) > RANGES_MAX:
+        _check_enabled_and_group_id(queues, group)
+        if sum([len(progress.ranges) async for progress in iter_yielding(resets.values())]) > RANGES_MAX:
             raise errors.InvalidRequestError(f"more than {RANGES_MAX} ranges in one request: split it into several")
         if resets:
             await _change_topics(groups, m.ChangeShareTopics(group=group, add=list(names)), deadline)
-            partitions = [(*key, progress) async for key, progress in paced(resets.items())]
+            partitions = [(*key, progress) async for key, progress in iter_yielding(resets.items())]
             message = m.ResetQueues(group=group, partitions=partitions, applied=cluster.applied)
-            await queues.ask_store(group, message, m.Done, deadline)
+            await queues.call_queue_store(group, message, m.Done, deadline)
     except KafkaError as error:
         return apis.AlterShareGroupOffsetsResponse(error_code=error.code, error_message=error_text(error))
     return response
@@ -201,15 +207,18 @@ async def delete_share_group_offsets(
     group, deadline = request.group_id, Deadline(TIMEOUT_S)
     response = apis.DeleteShareGroupOffsetsResponse()
     try:
-        _check(queues, group)
-        if len(request.topics) > most_named(cluster.config):
+        _check_enabled_and_group_id(queues, group)
+        if len(request.topics) > max_items_per_request(cluster.config):
             raise errors.InvalidRequestError("too many topics in one request: split it into several")
-        described = await description(groups, group, SHARE, deadline)
+        described = await fetch_group_description(groups, group, SHARE, deadline)
         known = {
-            topic.topic_name for topic in await _all_topics(cluster, described, await _entries(queues, group, deadline))
+            topic.topic_name
+            for topic in await _all_group_topics(
+                cluster, described, await _fetch_queue_entries(queues, group, deadline)
+            )
         }
         deleted: dict[str, str] = {}
-        async for wanted in paced(request.topics):
+        async for wanted in iter_yielding(request.topics):
             result = apis.DeleteShareGroupOffsetsResponseTopic(wanted.topic_name)
             response.responses.append(result)
             if wanted.topic_name in known and (topic := cluster.image.topic(wanted.topic_name)) is not None:
@@ -219,13 +228,15 @@ async def delete_share_group_offsets(
                 result.error_message = "the group has no offsets in a topic of this name"
         await _change_topics(groups, m.ChangeShareTopics(group=group, drop=list(deleted)), deadline)
         if deleted:
-            await queues.ask_store(group, m.DeleteQueues(group=group, topic_ids=[*deleted.values()]), m.Done, deadline)
+            await queues.call_queue_store(
+                group, m.DeleteQueues(group=group, topic_ids=[*deleted.values()]), m.Done, deadline
+            )
     except KafkaError as error:
         return apis.DeleteShareGroupOffsetsResponse(error_code=error.code, error_message=error_text(error))
     return response
 
 
-async def forget_progress(queues: Queues, group: str, deadline: Deadline) -> None:
+async def delete_group_progress(queues: Queues, group: str, deadline: Deadline) -> None:
     """Delete all progress of a group. Raises ``KafkaError``."""
-    if queues.used:
-        await queues.ask_store(group, m.DeleteQueues(group=group), m.Done, deadline)
+    if queues.has_state_topic:
+        await queues.call_queue_store(group, m.DeleteQueues(group=group), m.Done, deadline)

@@ -72,7 +72,7 @@ class Sessions(Generic[Served]):
         """This member's session, if it has one at this gateway."""
         return self._sessions.get((group, member))
 
-    def visit(
+    def open_or_continue(
         self,
         group: str,
         member: str,
@@ -88,7 +88,7 @@ class Sessions(Generic[Served]):
         session = self._sessions.get((group, member))
         opens = epoch == OPEN_SHARE_SESSION
         if opens and session is None:
-            self._check_new(group, member)
+            self._check_new_session(group, member)
         elif session is None:
             raise errors.ShareSessionNotFoundError(NO_SESSION)
         elif epoch not in (session.epoch, OPEN_SHARE_SESSION, CLOSE_SHARE_SESSION):
@@ -100,7 +100,7 @@ class Sessions(Generic[Served]):
             partitions = partitions | dict.fromkeys(new)
             for key in forgotten:
                 partitions.pop(key, None)
-            self._check_size(len(partitions), len(before))
+            self._check_partition_limits(len(partitions), len(before))
             new = [key for key in new if key in partitions]
         if session is None:
             session = self._sessions[group, member] = ShareSession(group, member, self._serve)
@@ -108,25 +108,25 @@ class Sessions(Generic[Served]):
         session.partitions = partitions
         session.epoch = epoch % LAST_EPOCH + 1
         if session.connection is not connection:
-            self._unbind(session)
+            self._detach_from_connection(session)
             session.connection = connection
             self._of_connection.setdefault(connection, {})[session] = None
         return session, new
 
-    def _check_new(self, group: str, member: str) -> None:
+    def _check_new_session(self, group: str, member: str) -> None:
         check_ids(group, member)
         if self._count() >= self._most:
             raise errors.ShareSessionLimitReachedError(
                 f"this node has {self._most} share sessions, and may not have more ({SESSIONS_LIMIT})"
             )
 
-    def _check_size(self, partitions: int, before: int) -> None:
+    def _check_partition_limits(self, partitions: int, before: int) -> None:
         if partitions > PARTITIONS_MAX:
             raise errors.InvalidRequestError(f"{partitions} partitions in one session; {PARTITIONS_MAX} are allowed")
         if self._partitions + partitions - before > ALL_PARTITIONS_MAX:
             raise errors.ShareSessionLimitReachedError(f"all share sessions may have {ALL_PARTITIONS_MAX} partitions")
 
-    def of_connection(self, connection: Hashable) -> list[ShareSession[Served]]:
+    def sessions_of_connection(self, connection: Hashable) -> list[ShareSession[Served]]:
         """The sessions that end with this connection."""
         return list(self._of_connection.get(connection, ()))
 
@@ -134,9 +134,9 @@ class Sessions(Generic[Served]):
         """Forget an open session."""
         del self._sessions[session.group, session.member]
         self._partitions -= len(session.partitions)
-        self._unbind(session)
+        self._detach_from_connection(session)
 
-    def _unbind(self, session: ShareSession[Served]) -> None:
+    def _detach_from_connection(self, session: ShareSession[Served]) -> None:
         if (neighbours := self._of_connection.get(session.connection)) is not None:
             del neighbours[session]
             if not neighbours:

@@ -17,7 +17,7 @@ from .sessions import PARTITIONS_MAX, ShareSession
 
 
 class Worker:
-    """One member of a share group at this gateway. ``follow`` must be called before the attributes are read."""
+    """One member of a share group at this gateway. ``refresh_served_partitions`` must be called before the attributes are read."""
 
     def __init__(self, links: QueueLinks, session: ShareSession[Worker]) -> None:
         self.session = session
@@ -39,60 +39,60 @@ class Worker:
         self._version = -1
         self._partitions = session.partitions
 
-    def follow(self, rights: Permissions) -> None:
+    def refresh_served_partitions(self, rights: Permissions) -> None:
         """Adapt to the newest metadata, to the session's partitions, and to the rights of the request's client."""
         image, partitions = self._cluster.image, self.session.partitions
         if self._version == image.version and self._partitions is partitions and self._rights is rights:
             return
         self._version, self._partitions, self._rights = image.version, partitions, rights
         self._configs = image.configs_of("group", self.session.group)
-        self.settings = QueueSettings.of(self._configs)
-        for key in [key for key in self._links if self._cluster.leader_code(*key)]:
-            self._all.leave(self._links.pop(key))
+        self.settings = QueueSettings.from_configs(self._configs)
+        for key in [key for key in self._links if self._cluster.leader_error_code(*key)]:
+            self._all.release_link(self._links.pop(key))
         objections, self.served, self.objections = self.objections, {}, {}
         for key in partitions:
             try:
-                self.served[key] = self.link(key)
-                self.served[key].need()
+                self.served[key] = self.get_or_create_link(key)
+                self.served[key].ensure_queue_started()
             except KafkaError as error:
                 self.objections[key] = error.with_traceback(None)
                 self.has_news |= key not in objections
 
-    def link(self, key: Key) -> QueueLink:
+    def get_or_create_link(self, key: Key) -> QueueLink:
         """The link for this partition. Raises ``KafkaError`` if the member cannot read the partition here."""
-        self._check(key)
+        self._check_partition_readable(key)
         link = self._links.get(key)
         if link is None:
             if len(self._links) >= 2 * PARTITIONS_MAX:
                 raise errors.InvalidRequestError("this session has used too many partitions: close it")
-            link = self._links[key] = self._all.use(self.session.group, key)
+            link = self._links[key] = self._all.acquire_link(self.session.group, key)
         link.configure(self._configs)
         return link
 
-    def _check(self, key: Key) -> None:
+    def _check_partition_readable(self, key: Key) -> None:
         topic, settings = self._cluster.image.topics.get(key[0]), self.settings
         if topic is None:
             raise errors.UnknownTopicIdError("no topic has this id")
-        if denial := self._rights.denial(READ, TOPIC, topic.name):
+        if denial := self._rights.authorization_error(READ, TOPIC, topic.name):
             raise denial
         # Otherwise the right to alter a group would be enough to have its records copied to a topic of one's own.
         copied_to = settings.copies_records and settings.dead_letter_topic
-        if copied_to and self._rights.denial(WRITE, TOPIC, copied_to):
+        if copied_to and self._rights.authorization_error(WRITE, TOPIC, copied_to):
             raise errors.TopicAuthorizationFailedError(
                 f"the group copies its dead letters to {copied_to}, so its members need the WRITE permission there"
             )
         if topic.internal:
             raise errors.UnknownTopicOrPartitionError(f"{topic.name} is internal: share groups cannot read it")
-        if code := self._cluster.leader_code(*key):
+        if code := self._cluster.leader_error_code(*key):
             raise errors.for_code(code)(f"this node does not lead {topic.name}-{key[1]}")
 
-    def keep_open(self, connection: Connection) -> None:
+    def defer_idle_timeout(self, connection: Connection) -> None:
         """The member has new locks. Its connection does not count as idle while they may last."""
         until = self._cluster.loop.time() + self.settings.lock_ms / 1000
         if until > connection.holds_locks_until:
             connection.holds_locks_until = until
 
-    def end(self) -> None:
+    def close_and_release_locks(self) -> None:
         """The session is closed: release the member's locks. The attempts count."""
         self.ended = True
         if self.hurry is not None:
@@ -101,4 +101,4 @@ class Worker:
         for link in links.values():
             if link.lane is not None:
                 link.lane.tell(m.ReleaseLocks(member=self.session.member))
-            self._all.leave(link)
+            self._all.release_link(link)

@@ -7,10 +7,10 @@ from logeion.wire.errors import KafkaError
 
 from ...messages import ListProducers, ProducersListed
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import paced
-from ..core.requests import Deadline, each_once, error_text
+from ..core.pace import iter_yielding
+from ..core.requests import Deadline, error_text, map_deduplicated
 from ..port.connection import Exchange
-from .leader_requests import ask_partition, led_partition
+from .leader_requests import call_partition_leader, require_local_leader
 from .list_offsets import DEFAULT_MS
 from .partitions import Partitions
 
@@ -19,35 +19,37 @@ async def describe_producers(
     cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: apis.DescribeProducersRequest
 ) -> apis.DescribeProducersResponse:
     """Handler of DescribeProducers."""
-    deadline = Deadline.of_request(DEFAULT_MS)
+    deadline = Deadline.from_request_timeout(DEFAULT_MS)
 
-    async def describe(item: tuple[str, int]) -> apis.DescribeProducersPartitionResult:
+    async def describe_partition(item: tuple[str, int]) -> apis.DescribeProducersPartitionResult:
         result = apis.DescribeProducersPartitionResult(partition_index=item[1])
         try:
-            result.active_producers = await _producers(cluster, partitions, *item, deadline)
+            result.active_producers = await _fetch_active_producers(cluster, partitions, *item, deadline)
         except KafkaError as error:
             result.error_code, result.error_message = error.code, error_text(error)
         return result
 
     items = [
-        (topic.name, index) async for topic in paced(request.topics) async for index in paced(topic.partition_indexes)
+        (topic.name, index)
+        async for topic in iter_yielding(request.topics)
+        async for index in iter_yielding(topic.partition_indexes)
     ]
-    results = iter(await each_once(items, describe))
+    results = iter(await map_deduplicated(items, describe_partition))
     return apis.DescribeProducersResponse(
         topics=[
             apis.DescribeProducersTopicResult(
-                name=topic.name, partitions=[next(results) async for _ in paced(topic.partition_indexes)]
+                name=topic.name, partitions=[next(results) async for _ in iter_yielding(topic.partition_indexes)]
             )
-            async for topic in paced(request.topics)
+            async for topic in iter_yielding(request.topics)
         ]
     )
 
 
-async def _producers(
+async def _fetch_active_producers(
     cluster: ClusterView, partitions: Partitions, name: str, index: int, deadline: Deadline
 ) -> list[apis.ActiveProducer]:
-    topic, _ = led_partition(cluster, name, index)
-    listed = await ask_partition(
+    topic, _ = require_local_leader(cluster, name, index)
+    listed = await call_partition_leader(
         partitions, topic.topic_id, index, lambda epoch: ListProducers(epoch=epoch), ProducersListed, deadline
     )
     return [
@@ -59,5 +61,5 @@ async def _producers(
             coordinator_epoch=producer.coordinator_epoch,
             current_txn_start_offset=producer.transaction_start,
         )
-        async for producer in paced(listed.producers)
+        async for producer in iter_yielding(listed.producers)
     ]

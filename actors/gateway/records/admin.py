@@ -11,11 +11,16 @@ from logeion.wire import apis, errors
 from ... import messages as m
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import paced
-from ..core.requests import Deadline, each
+from ..core.pace import iter_yielding
+from ..core.requests import Deadline, map_concurrently
 from ..port.connection import Exchange
 from ..transactions.routing import Transactions
-from .leader_requests import ask_partition, ask_with_watermark, led_partition, patience_within
+from .leader_requests import (
+    call_leader_await_watermark,
+    call_partition_leader,
+    require_local_leader,
+    watermark_wait_deadline,
+)
 from .links import check_client_epoch
 from .partitions import Partitions
 
@@ -30,19 +35,19 @@ async def delete_records(
     cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: apis.DeleteRecordsRequest
 ) -> apis.DeleteRecordsResponse:
     """Handler of DeleteRecords: answers each partition's new log start once that is on disk; offset -1 deletes all."""
-    deadline = Deadline.of_request(request.timeout_ms)
-    patience = patience_within(deadline)
+    deadline = Deadline.from_request_timeout(request.timeout_ms)
+    patience = watermark_wait_deadline(deadline)
 
-    async def trim(which: tuple[str, int, int]) -> apis.DeleteRecordsPartitionResult:
+    async def trim_partition(which: tuple[str, int, int]) -> apis.DeleteRecordsPartitionResult:
         name, index, offset = which
         try:
-            topic, _ = led_partition(cluster, name, index)
+            topic, _ = require_local_leader(cluster, name, index)
             if topic.internal:
                 raise errors.InvalidTopicError(f"{name} is an internal topic: clients cannot delete its records")
             config = LogConfig.from_topic(cluster.image.topic_configs(name))
             if config.compact and not config.delete:
                 raise errors.PolicyViolationError(f"{name} has cleanup.policy=compact: its records cannot be deleted")
-            trimmed = await ask_with_watermark(
+            trimmed = await call_leader_await_watermark(
                 partitions,
                 topic.topic_id,
                 index,
@@ -57,29 +62,29 @@ async def delete_records(
 
     asked = [
         (topic.name, part.partition_index, part.offset)
-        async for topic in paced(request.topics)
-        async for part in paced(topic.partitions)
+        async for topic in iter_yielding(request.topics)
+        async for part in iter_yielding(topic.partitions)
     ]
-    places, patience_s = asyncio.Semaphore(TRIMS), min(STUCK_S, TRIMS * deadline.share(len(asked)))
+    places, patience_s = asyncio.Semaphore(TRIMS), min(STUCK_S, TRIMS * deadline.seconds_per_item(len(asked)))
 
-    async def trim_in_turn(which: tuple[str, int, int]) -> apis.DeleteRecordsPartitionResult:
-        def make_way() -> None:
+    async def trim_when_slot_free(which: tuple[str, int, int]) -> apis.DeleteRecordsPartitionResult:
+        def release_slot() -> None:
             if not timer.cancelled():
                 timer.cancel()
                 places.release()
 
         await places.acquire()
-        timer = cluster.after(patience_s, make_way)
+        timer = cluster.call_later(patience_s, release_slot)
         try:
-            return await trim(which)
+            return await trim_partition(which)
         finally:
-            make_way()
+            release_slot()
 
-    results = iter(await each(asked, trim_in_turn))
+    results = iter(await map_concurrently(asked, trim_when_slot_free))
     return apis.DeleteRecordsResponse(
         topics=[
             apis.DeleteRecordsTopicResult(name=topic.name, partitions=list(islice(results, len(topic.partitions))))
-            async for topic in paced(request.topics)
+            async for topic in iter_yielding(request.topics)
         ]
     )
 
@@ -90,13 +95,15 @@ async def offset_for_leader_epoch(
     """Handler of OffsetForLeaderEpoch (KIP-320): an epoch's end offset, by which a consumer notices a truncation."""
     deadline = Deadline(TIMEOUT_S)
 
-    async def end_of(which: tuple[str, apis.OffsetForLeaderPartition]) -> apis.OffsetForLeaderPartitionResult:
+    async def find_epoch_end_offset(
+        which: tuple[str, apis.OffsetForLeaderPartition],
+    ) -> apis.OffsetForLeaderPartitionResult:
         name, asked = which
         try:
-            topic, partition = led_partition(cluster, name, asked.partition)
+            topic, partition = require_local_leader(cluster, name, asked.partition)
             if stale := check_client_epoch(max(asked.current_leader_epoch, -1), partition.leader_epoch):
                 raise stale
-            found = await ask_partition(
+            found = await call_partition_leader(
                 partitions,
                 topic.topic_id,
                 asked.partition,
@@ -111,15 +118,19 @@ async def offset_for_leader_epoch(
         )
 
     results = iter(
-        await each(
-            [(topic.topic, asked) async for topic in paced(request.topics) async for asked in paced(topic.partitions)],
-            end_of,
+        await map_concurrently(
+            [
+                (topic.topic, asked)
+                async for topic in iter_yielding(request.topics)
+                async for asked in iter_yielding(topic.partitions)
+            ],
+            find_epoch_end_offset,
         )
     )
     return apis.OffsetForLeaderEpochResponse(
         topics=[
             apis.OffsetForLeaderTopicResult(topic=topic.topic, partitions=list(islice(results, len(topic.partitions))))
-            async for topic in paced(request.topics)
+            async for topic in iter_yielding(request.topics)
         ]
     )
 
@@ -134,17 +145,17 @@ async def write_txn_markers(
     """Handler of WriteTxnMarkers, by which an operator aborts a hanging transaction. Coordinators use lanes."""
     deadline = Deadline(TIMEOUT_S)
 
-    async def write(which: tuple[apis.WritableTxnMarker, str, int]) -> apis.WritableTxnMarkerPartitionResult:
+    async def write_marker(which: tuple[apis.WritableTxnMarker, str, int]) -> apis.WritableTxnMarkerPartitionResult:
         marker, name, index = which
 
-        def make(epoch: int) -> m.WriteMarker:
+        def make_marker_request(epoch: int) -> m.WriteMarker:
             return m.WriteMarker(
                 epoch=epoch,
                 producer_id=marker.producer_id,
                 producer_epoch=marker.producer_epoch,
                 commit=marker.transaction_result,
                 coordinator_epoch=marker.coordinator_epoch,
-                timeout_ms=int(deadline.left * 1000),
+                timeout_ms=int(deadline.remaining_s * 1000),
                 transaction_version=marker.transaction_version,
             )
 
@@ -157,24 +168,24 @@ async def write_txn_markers(
                 raise errors.InvalidTopicError(f"{name} is part of no transaction")
             if marker.producer_id < 0 or marker.producer_epoch < 0:
                 raise errors.InvalidRequestError("a marker needs a producer id and its epoch")
-            await ask_partition(partitions, topic.topic_id, index, make, m.Appended, deadline)
+            await call_partition_leader(partitions, topic.topic_id, index, make_marker_request, m.Appended, deadline)
         except errors.KafkaError as error:
             return apis.WritableTxnMarkerPartitionResult(partition_index=index, error_code=error.code)
         return apis.WritableTxnMarkerPartitionResult(partition_index=index)
 
     response = apis.WriteTxnMarkersResponse(markers=[])
-    async for marker in paced(request.markers):
+    async for marker in iter_yielding(request.markers):
         asked = [
             (marker, topic.name, index)
-            async for topic in paced(marker.topics)
-            async for index in paced(topic.partition_indexes)
+            async for topic in iter_yielding(marker.topics)
+            async for index in iter_yielding(topic.partition_indexes)
         ]
-        results = iter(await each(asked, write))
+        results = iter(await map_concurrently(asked, write_marker))
         topics = [
             apis.WritableTxnMarkerTopicResult(
                 name=topic.name, partitions=list(islice(results, len(topic.partition_indexes)))
             )
-            async for topic in paced(marker.topics)
+            async for topic in iter_yielding(marker.topics)
         ]
         response.markers.append(apis.WritableTxnMarkerResult(producer_id=marker.producer_id, topics=topics))
     return response

@@ -26,8 +26,8 @@ from logeion.wire.quick_fetch import (
     Fetched,
     FetchedPartition,
     FetchedTopic,
-    fetch_of,
-    fetch_of_in_steps,
+    convert_fetch_in_steps,
+    convert_fetch_request,
 )
 
 from ...lanes.tasks import spawn
@@ -37,14 +37,14 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.confirmation import PROMPT_S
 from ...runtime.cluster.permissions import READ, TOPIC
 from ...storage.remote_view import RemoteReadError
-from ..core.brokers import tell_leader
-from ..core.pace import SMALL, begin_pace, finished, paced
-from ..core.requests import most_named
+from ..core.brokers import add_leader_hint
+from ..core.pace import SMALL, iter_yielding, run_steps, start_time_slicing
+from ..core.requests import max_items_per_request
 from ..port.connection import Exchange
 from .fetch_sessions import Visit
 from .links import Link, check_client_epoch
 from .partitions import Partitions, Route
-from .slices import last_gap, take_slice
+from .slices import open_readable_slice, trailing_gap_batch
 from .sources import FetchSource
 from .traffic import Counters
 from .visibility import (
@@ -64,7 +64,7 @@ from .visibility import (
     Leadership,
     Question,
     Watermark,
-    decide,
+    decide_fetch_action,
 )
 from .wait_lists import WaitingFetch, WaitList
 
@@ -132,54 +132,54 @@ class FetchCall(WaitingFetch):
         self._open_questions = 0
         self._asked_quorum = False
         self._task: asyncio.Task[None] | None = None
-        exchange.on_closed = self._end
-        visit.attend(self.wake)
+        exchange.on_closed = self._cancel_waits
+        visit.set_wake_callback(self.wake)
 
     def wake(self, _note: object, /) -> None:
         """A source has changed: try again soon."""
         if not self._woken:
             self._woken = True
             if self.partitions.parked_fetches.forget(self):
-                self.partitions.turn_end.retry(self.attempt)
+                self.partitions.turn_end.schedule_fetch_retry(self.try_complete)
 
-    def _unregister(self) -> None:
+    def _leave_wait_lists(self) -> None:
         for wait_list in self.wait_lists:
             wait_list.pop(self, None)
         self.wait_lists.clear()
 
-    def _end(self) -> None:
-        self._unregister()
+    def _cancel_waits(self) -> None:
+        self._leave_wait_lists()
         self.partitions.parked_fetches.forget(self)
-        self.visit.attend(None)
+        self.visit.set_wake_callback(None)
 
     # One attempt ----------------------------------------------------------------------------------------------------
 
-    def attempt(self, *, final: bool = False) -> None:
+    def try_complete(self, *, final: bool = False) -> None:
         """Answer if there are enough records, an error, or no time left; otherwise wait for more."""
         if self.exchange.closed:
             return
-        reading = self._begin(final)
-        reading.read()
-        self._conclude(reading)
+        reading = self._begin_attempt(final)
+        reading.read_partitions()
+        self._respond_or_wait(reading)
 
-    def _begin(self, final: bool) -> _Reading:
+    def _begin_attempt(self, final: bool) -> _Reading:
         cluster = self.cluster
         if self.wait_lists:
-            self._unregister()
+            self._leave_wait_lists()
         # What is committed while the fetch waits comes by a notice, which wakes it.
         if final or not self._listened:
             self._listened = True
-            self.partitions.sources.listen()
+            self.partitions.sources.invalidate_stale_sources()
         if cluster.confirmation.is_fresh(self.began):
             leadership = CONFIRMED
         else:
-            leadership = LEASED if cluster.confirmation.since(self.began) else UNCONFIRMED
+            leadership = LEASED if cluster.confirmation.has_held_since(self.began) else UNCONFIRMED
         # A partition that a session leaves out keeps the end that the client knows. That needs a confirmation too.
-        self.visit.renew(-1 if leadership is UNCONFIRMED else cluster.image.version)
+        self.visit.refresh_due_partitions(-1 if leadership is UNCONFIRMED else cluster.image.version)
         self._woken = False
         return _Reading(self, final, leadership)
 
-    def _conclude(self, reading: _Reading) -> None:
+    def _respond_or_wait(self, reading: _Reading) -> None:
         """Ask what the attempt has left open, or wait for records, or answer."""
         cluster = self.cluster
         available = reading.size + reading.left_out
@@ -191,45 +191,47 @@ class FetchCall(WaitingFetch):
         to_ask = reading.leaders_to_ask
         if to_ask and not may_ask:
             # Except that to a leader that defers its file. A slow reader would never get that partition's records.
-            to_ask = [link for link in to_ask if link.source.deferred and link.lane is not None]
+            to_ask = [link for link in to_ask if link.source.is_state_file_deferred and link.lane is not None]
         if to_ask:
-            self._ask_leaders(to_ask)
-        elif may_ask and (reading.beyond_end or reading.unconfirmed) and self._needs_quorum(reading):
+            self._request_leader_states(to_ask)
+        elif may_ask and (reading.beyond_end or reading.unconfirmed) and self._needs_leadership_check(reading):
             timeout_s = max((self.deadline_ms - cluster.now_ms()) / 1000, SHORTEST_CONFIRM_S)
-            self._ask_quorum(timeout_s, False, self.began if reading.beyond_end else None)
+            self._start_leadership_check(timeout_s, False, self.began if reading.beyond_end else None)
         elif waits:
-            self._park()
-        elif reading.unconfirmed and not self._asked_quorum and cluster.confirmation.soon(self.began):
-            self._ask_quorum(PROMPT_S, reading.final, None)
+            self._wait_for_records()
+        elif reading.unconfirmed and not self._asked_quorum and cluster.confirmation.is_expected_soon(self.began):
+            self._start_leadership_check(PROMPT_S, reading.final, None)
         else:
             if self.wait_lists:
-                self._unregister()
-            self.visit.attend(None)
-            self._send_warm(reading)
+                self._leave_wait_lists()
+            self.visit.set_wake_callback(None)
+            self._send_when_cached(reading)
             return
         if reading.slices:
             reading.release()
 
-    def _needs_quorum(self, reading: _Reading) -> bool:
+    def _needs_leadership_check(self, reading: _Reading) -> bool:
         """Whether it must be confirmed now that this node leads.
 
         A fetch that waits for records can do without: the confirmation that it began will be there before its answer.
         """
         if self._asked_quorum:
             return False
-        return reading.beyond_end or not (self.patient or self.cluster.confirmation.since(self.began))
+        return reading.beyond_end or not (self.patient or self.cluster.confirmation.has_held_since(self.began))
 
-    def _send_warm(self, reading: _Reading) -> None:
-        if reading.slices and (missing := self.partitions.cold.missing(reading.slices)):
-            self.partitions.loaded.load(self.exchange, reading.slices, missing, partial(self._send, reading))
+    def _send_when_cached(self, reading: _Reading) -> None:
+        if reading.slices and (missing := self.partitions.cold.uncached_slices(reading.slices)):
+            self.partitions.loaded.load_then_send(
+                self.exchange, reading.slices, missing, partial(self._send_response, reading)
+            )
         else:
-            self._send(reading)
+            self._send_response(reading)
 
-    def _send(self, reading: _Reading) -> None:
+    def _send_response(self, reading: _Reading) -> None:
         if self.exchange.closed:
             reading.release()
             return
-        if reading.unconfirmed and not self.cluster.confirmation.since(self.began):
+        if reading.unconfirmed and not self.cluster.confirmation.has_held_since(self.began):
             for result in reading.unconfirmed:
                 result.high_watermark = result.last_stable_offset = -1
         # Clients pause after an error. That must not slow the partitions that have records.
@@ -238,39 +240,39 @@ class FetchCall(WaitingFetch):
                 known = self.exchange.header.api_version >= STORAGE_ERROR_SINCE
                 result.error_code = RemoteReadError.code if known else errors.NotLeaderOrFollowerError.code
         for route, results in reading.counted:
-            _count(route.traffic, results)
-        self.visit.settle(reading.response, int(self.began * 1000))
-        self.exchange.answer(reading.response, reading.release if reading.slices else None)
+            _count_fetch_traffic(route.traffic, results)
+        self.visit.finalize_response(reading.response, int(self.began * 1000))
+        self.exchange.send_response(reading.response, reading.release if reading.slices else None)
 
-    def _ask_leaders(self, links: list[Link]) -> None:
+    def _request_leader_states(self, links: list[Link]) -> None:
         """Ask these leaders for their state, then try again."""
         self._open_questions = len(links)
         for link in links:
-            link.source.refresh(partial(self._on_state, link.key))
+            link.source.request_leader_state(partial(self._on_leader_state, link.key))
 
-    def _on_state(self, key: Key, answered: bool) -> None:
+    def _on_leader_state(self, key: Key, answered: bool) -> None:
         self.heard[key] = answered or self.heard.get(key, False)
         self._open_questions -= 1
         if not self._open_questions:
-            self.attempt()
+            self.try_complete()
 
-    def _ask_quorum(self, timeout_s: float, final: bool, began: float | None) -> None:
+    def _start_leadership_check(self, timeout_s: float, final: bool, began: float | None) -> None:
         """Have it confirmed that this node leads, then try again. A call does that once at most."""
         self._asked_quorum = True
-        self._spawn(self._confirm(timeout_s, final, began))
+        self._spawn(self._confirm_leadership_and_retry(timeout_s, final, began))
 
-    async def _confirm(self, timeout_s: float, final: bool, began: float | None) -> None:
+    async def _confirm_leadership_and_retry(self, timeout_s: float, final: bool, began: float | None) -> None:
         await self.cluster.confirmation.confirm(timeout_s, began=began)
-        self.attempt(final=final)
+        self.try_complete(final=final)
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         self._task = spawn(self.cluster.loop, work)
 
-    def _park(self) -> None:
+    def _wait_for_records(self) -> None:
         if self._woken:
-            self.partitions.turn_end.retry(self.attempt)
+            self.partitions.turn_end.schedule_fetch_retry(self.try_complete)
         else:
-            self.partitions.parked_fetches.note(self)
+            self.partitions.parked_fetches.schedule(self)
             self.partitions.timers.arm(self.deadline_ms)
 
 
@@ -279,39 +281,41 @@ class LargeFetchCall(FetchCall):
 
     __slots__ = ()
 
-    def attempt(self, *, final: bool = False) -> None:
+    def try_complete(self, *, final: bool = False) -> None:
         if not self.exchange.closed:
-            self._spawn(self._attempt_in_steps(final))
+            self._spawn(self._try_complete_in_steps(final))
 
-    async def _attempt_in_steps(self, final: bool) -> None:
-        pace, reading = begin_pace(), self._begin(final)
-        await self.exchange.connection.timing(finished(reading.read_in_steps()))
-        await pace.rest()
+    async def _try_complete_in_steps(self, final: bool) -> None:
+        pace, reading = start_time_slicing(), self._begin_attempt(final)
+        await self.exchange.connection.with_cpu_accounting(run_steps(reading.read_in_steps()))
+        await pace.yield_to_loop()
         if self.exchange.closed:
             reading.release()
-            self._end()
+            self._cancel_waits()
         else:
-            self._conclude(reading)
+            self._respond_or_wait(reading)
 
-    def _ask_leaders(self, links: list[Link]) -> None:
-        self._spawn(self._ask_in_steps(dict.fromkeys(links)))
+    def _request_leader_states(self, links: list[Link]) -> None:
+        self._spawn(self._request_states_in_steps(dict.fromkeys(links)))
 
-    async def _ask_in_steps(self, links: dict[Link, None]) -> None:
+    async def _request_states_in_steps(self, links: dict[Link, None]) -> None:
         self._open_questions = len(links)
-        async for link in paced(links):
-            link.source.refresh(partial(self._on_state, link.key))
+        async for link in iter_yielding(links):
+            link.source.request_leader_state(partial(self._on_leader_state, link.key))
 
-    def _send_warm(self, reading: _Reading) -> None:
-        self._spawn(self._warm_in_steps(reading))
+    def _send_when_cached(self, reading: _Reading) -> None:
+        self._spawn(self._preload_and_send_in_steps(reading))
 
-    async def _warm_in_steps(self, reading: _Reading) -> None:
+    async def _preload_and_send_in_steps(self, reading: _Reading) -> None:
         missing: list[ByteRange] = []
-        async for at in paced(range(0, len(reading.slices), SMALL)):
-            missing += self.partitions.cold.missing(reading.slices[at : at + SMALL])
+        async for at in iter_yielding(range(0, len(reading.slices), SMALL)):
+            missing += self.partitions.cold.uncached_slices(reading.slices[at : at + SMALL])
         if missing:
-            self.partitions.loaded.load(self.exchange, reading.slices, missing, partial(self._send, reading))
+            self.partitions.loaded.load_then_send(
+                self.exchange, reading.slices, missing, partial(self._send_response, reading)
+            )
         else:
-            self._send(reading)
+            self._send_response(reading)
 
 
 class _Reading:
@@ -355,12 +359,12 @@ class _Reading:
         self.counted: list[tuple[Route, list[FetchedPartition]]] = []
         self.response = Fetched()
 
-    def read(self) -> None:
+    def read_partitions(self) -> None:
         """Fill the response."""
         call = self.call
         for name, partitions in call.visit.topics:
-            route = call.partitions.route(name, call.by_id)
-            results, objection = self._add_topic(name, route), self._objection(name, route)
+            route = call.partitions.topic_route(name, call.by_id)
+            results, objection = self._add_topic(name, route), self._topic_error(name, route)
             for asked in partitions:
                 self._add_partition(results, name, route, objection, asked)
 
@@ -369,11 +373,11 @@ class _Reading:
         call = self.call
         for name, partitions in call.visit.topics:
             yield
-            route = call.partitions.route(name, call.by_id)
-            results, objection = self._add_topic(name, route), self._objection(name, route)
+            route = call.partitions.topic_route(name, call.by_id)
+            results, objection = self._add_topic(name, route), self._topic_error(name, route)
             for asked in partitions:
                 yield
-                self._add_partition(results, name, call.partitions.renewed(route), objection, asked)
+                self._add_partition(results, name, call.partitions.refresh_route(route), objection, asked)
 
     def _add_topic(self, name: str, route: Route | None) -> list[FetchedPartition]:
         topic = FetchedTopic(name, self.call.by_id)
@@ -382,13 +386,15 @@ class _Reading:
             self.counted.append((route, topic.partitions))
         return topic.partitions
 
-    def _objection(self, name: str, route: Route | None) -> errors.KafkaError | None:
+    def _topic_error(self, name: str, route: Route | None) -> errors.KafkaError | None:
         """The error for all partitions of the topic that the client calls so."""
         call, access = self.call, self.call.cluster.access
         if route is None and call.by_id:
             return errors.UnknownTopicIdError("no topic has this id")
         if access is not None and (
-            denial := access.denial(call.exchange.connection.rights, READ, TOPIC, name if route is None else route.name)
+            denial := access.authorization_error(
+                call.exchange.connection.rights, READ, TOPIC, name if route is None else route.name
+            )
         ):
             return denial
         return errors.UnknownTopicOrPartitionError("there is no such topic") if route is None else None
@@ -404,61 +410,64 @@ class _Reading:
         result = FetchedPartition(asked.partition)
         try:
             if objection is not None:
-                self._refuse(result, objection, route)
-            elif route is not None and not self._read(name, route, asked, result):
+                self._set_partition_error(result, objection, route)
+            elif route is not None and not self._read_partition(name, route, asked, result):
                 return
         except errors.KafkaError as error:
-            self._refuse(result, error, route)
+            self._set_partition_error(result, error, route)
         results.append(result)
 
-    def _refuse(self, result: FetchedPartition, error: errors.KafkaError, route: Route | None) -> None:
+    def _set_partition_error(self, result: FetchedPartition, error: errors.KafkaError, route: Route | None) -> None:
         self.failed = True
         result.error_code = error.code
         if route is not None and error.code == errors.NotLeaderOrFollowerError.code:
             cluster, local = self.call.cluster, self.call.exchange.connection.local
-            tell_leader(cluster, local, route.topic.partitions.get(result.partition_index), result, self.response)
+            add_leader_hint(cluster, local, route.topic.partitions.get(result.partition_index), result, self.response)
 
-    def _read(self, name: str, route: Route, asked: AskedPartition, result: FetchedPartition) -> bool:
+    def _read_partition(self, name: str, route: Route, asked: AskedPartition, result: FetchedPartition) -> bool:
         """Fill in the result. False: the partition sleeps in its session, and is no part of the response."""
         call = self.call
-        link = call.partitions.led(route, asked.partition)
+        link = call.partitions.link_if_leader(route, asked.partition)
         if link is None:
-            return self._read_not_led(name, route, asked, result)
+            return self._read_as_non_leader(name, route, asked, result)
         epoch, source = link.led_epoch, link.source
         if asked.current_leader_epoch not in (epoch, -1) or link.offline is not None:
             _check_leader(link, asked)
         answered = call.heard.get(link.key) if call.heard else None
         freshness = LIVE if source.live else _refresh_state(link, answered)
-        question = self._question_to_leader(link, answered)
+        question = self._leader_query_status(link, answered)
         state, offset = source.state, asked.fetch_offset
-        if call.rack and self._redirects(source, offset, result):
+        if call.rack and self._try_redirect_to_follower(source, offset, result):
             return True
-        action, watermark = decide(state, offset, epoch, freshness, question, self.leadership)
+        action, watermark = decide_fetch_action(state, offset, epoch, freshness, question, self.leadership)
         if state is not None:
-            _tell_offsets(result, state)
+            _set_result_offsets(result, state)
         if action is IDLE:
-            if call.visit.session_size and call.visit.sleeps(name, result, source.waiters):
+            if call.visit.session_size and call.visit.park_partition_if_unchanged(name, result, source.waiters):
                 return False
         elif action is SEND_RECORDS:
             assert state is not None
-            if watermark is SHOWN or not _regains_watermark(route, asked.partition, state):
-                self._take(source, state, asked, result)
+            if watermark is SHOWN or not _sync_restores_watermark(route, asked.partition, state):
+                self._add_records(source, state, asked, result)
         else:
             self._refuse_or_postpone(action, link, offset)
-        self._wait_at(source)
+        self._register_waiter(source)
         if watermark is not SHOWN and not result.records:
             self._withhold_watermark(watermark, result)
         return True
 
-    def _read_not_led(self, name: str, route: Route, asked: AskedPartition, result: FetchedPartition) -> bool:
-        """``_read`` for a partition that this node does not lead. Raises ``KafkaError`` unless a follower may serve."""
+    def _read_as_non_leader(self, name: str, route: Route, asked: AskedPartition, result: FetchedPartition) -> bool:
+        """``_read_partition`` for a partition that this node does not lead. Raises ``KafkaError`` unless a follower may serve."""
         call, topic = self.call, route.topic
-        if call.rack and (followed := call.partitions.follower_reads.source(topic, asked, call.rack)) is not None:
-            return self._read_followed(name, followed, asked, result)
-        code = call.cluster.leader_code(topic.topic_id, asked.partition)
+        if (
+            call.rack
+            and (followed := call.partitions.follower_reads.local_follower_source(topic, asked, call.rack)) is not None
+        ):
+            return self._read_from_follower(name, followed, asked, result)
+        code = call.cluster.leader_error_code(topic.topic_id, asked.partition)
         raise errors.for_code(code)(f"partition {topic.name}-{asked.partition}")
 
-    def _question_to_leader(self, link: Link, answered: bool | None) -> Question:
+    def _leader_query_status(self, link: Link, answered: bool | None) -> Question:
         """Whether the leader can still be asked for its state. ``answered`` is None if this fetch has not asked."""
         if answered is None and not self.final and (link.lane is not None or link.reachable):
             return POSSIBLE
@@ -470,7 +479,7 @@ class _Reading:
             call, state = self.call, link.source.state
             if state is not None:
                 client_id = call.exchange.header.client_id or ""
-                call.partitions.gaps.note(link.key, client_id, offset, state.log_start, call.cluster.loop.time())
+                call.partitions.gaps.record_gap(link.key, client_id, offset, state.log_start, call.cluster.loop.time())
             raise errors.OffsetOutOfRangeError(f"offset {offset} is not in the log")
         if action is Action.ASK_LEADER:
             self.leaders_to_ask.append(link)
@@ -486,42 +495,48 @@ class _Reading:
         else:
             self.unconfirmed.append(result)
 
-    def _redirects(self, source: FetchSource, offset: int, result: FetchedPartition) -> bool:
+    def _try_redirect_to_follower(self, source: FetchSource, offset: int, result: FetchedPartition) -> bool:
         """Whether the client is sent to a follower in its rack. The response then leaves at once, as after an error."""
         call = self.call
-        node = call.partitions.follower_reads.redirect(call.exchange.connection, call.rack, source, offset, call.began)
+        node = call.partitions.follower_reads.choose_read_replica(
+            call.exchange.connection, call.rack, source, offset, call.began
+        )
         if node >= 0:
             result.preferred_read_replica, self.failed = node, True
         return node >= 0
 
-    def _read_followed(self, name: str, source: FetchSource, asked: AskedPartition, result: FetchedPartition) -> bool:
-        """``_read`` at a follower. A client that is ahead of the follower's high watermark is not told of it."""
+    def _read_from_follower(
+        self, name: str, source: FetchSource, asked: AskedPartition, result: FetchedPartition
+    ) -> bool:
+        """``_read_partition`` at a follower. A client that is ahead of the follower's high watermark is not told of it."""
         call, state = self.call, source.state
         if state is not None and asked.fetch_offset <= state.high_watermark:
-            _tell_offsets(result, state)
+            _set_result_offsets(result, state)
             if asked.fetch_offset < state.high_watermark:
                 try:
-                    self._take(source, state, asked, result)
+                    self._add_records(source, state, asked, result)
                 except errors.KafkaError as error:
                     raise errors.NotLeaderOrFollowerError(str(error)) from error
             elif self.leadership is UNCONFIRMED:
                 self.unconfirmed.append(result)
-            elif call.visit.sleeps(name, result, source.waiters):
+            elif call.visit.park_partition_if_unchanged(name, result, source.waiters):
                 return False
         source.waiters[call] = None
         call.wait_lists.append(source.waiters)
         return True
 
-    def _wait_at(self, source: FetchSource) -> None:
+    def _register_waiter(self, source: FetchSource) -> None:
         """Have the call woken by the next change of this source, unless it has enough records to be answered."""
         call = self.call
         if call.patient and self.size < call.request.min_bytes:
             source.waiters[call] = None
             call.wait_lists.append(source.waiters)
-        if source.deferred or call.patient or call.visit.session_size:
-            source.watch()
+        if source.is_state_file_deferred or call.patient or call.visit.session_size:
+            source.ensure_subscribed()
 
-    def _take(self, source: FetchSource, state: Advanced, asked: AskedPartition, result: FetchedPartition) -> None:
+    def _add_records(
+        self, source: FetchSource, state: Advanced, asked: AskedPartition, result: FetchedPartition
+    ) -> None:
         """Put the records from an offset below the high watermark into the result, as far as they fit."""
         offset = asked.fetch_offset
         # The first batch of a response is sent whatever its size; otherwise a large one could never be read (KIP-74).
@@ -538,18 +553,18 @@ class _Reading:
                 self.size += len(records)
                 result.records = records
                 return
-        self._slice(source, state, offset, result, max(limit, 0), committed)
+        self._add_file_slice(source, state, offset, result, max(limit, 0), committed)
 
-    def _slice(
+    def _add_file_slice(
         self, source: FetchSource, state: Advanced, offset: int, result: FetchedPartition, limit: int, committed: bool
     ) -> None:
         try:
-            piece, aborted = take_slice(source, state, offset, limit, committed)
+            piece, aborted = open_readable_slice(source, state, offset, limit, committed)
         except RemoteReadError:
             self.store_failed.append(result)
             return
         if piece is None:
-            if empty := last_gap(source.view, state, offset, committed):
+            if empty := trailing_gap_batch(source.view, state, offset, committed):
                 self.size += len(empty)
                 result.records = empty
             return
@@ -557,7 +572,7 @@ class _Reading:
         if offset < state.local_start:
             self.complete = True
         elif self.size + taken < self.call.request.min_bytes:
-            self._count_left_out(state, piece, taken, committed)
+            self._count_omitted_bytes(state, piece, taken, committed)
         if not taken:
             piece.release()
             return
@@ -566,7 +581,7 @@ class _Reading:
         self.size += piece.size
         result.records = FileRange(piece.fd, piece.position, piece.size)
 
-    def _count_left_out(self, state: Advanced, piece: ByteRange, taken: int, committed: bool) -> None:
+    def _count_omitted_bytes(self, state: Advanced, piece: ByteRange, taken: int, committed: bool) -> None:
         """Count the readable bytes behind the first ``taken`` bytes of this slice."""
         held = committed and state.unstable_from >= 0
         segment, end = (state.stable_segment, state.stable_position) if held else (state.segment, state.position)
@@ -595,15 +610,15 @@ def _check_leader(link: Link, asked: AskedPartition) -> None:
 def _refresh_state(link: Link, answered: bool | None) -> Freshness:
     """Read the state file of a source that is not live. Returns how fresh the source's state is then."""
     source = link.source
-    if source.look() or answered:
+    if source.refresh_from_state_file() or answered:
         return LIVE if source.live else CHECKED
-    freshness = BEHIND if source.deferred else STALE
+    freshness = BEHIND if source.is_state_file_deferred else STALE
     # Also if other partitions have records enough, so that this attempt asks no leader: the next fetch knows.
-    link.need()
+    link.ensure_connecting()
     return freshness
 
 
-def _regains_watermark(route: Route, index: int, state: Advanced) -> bool:
+def _sync_restores_watermark(route: Route, index: int, state: Advanced) -> bool:
     """Whether one sync will give the only replica the high watermark back that it has lost in a crash.
 
     Until then records would come with a high watermark that a client could take for the log's end.
@@ -612,13 +627,13 @@ def _regains_watermark(route: Route, index: int, state: Advanced) -> bool:
     return state.high_watermark < state.epoch_start and partition is not None and len(partition.replicas) == 1
 
 
-def _tell_offsets(result: FetchedPartition, state: Advanced) -> None:
+def _set_result_offsets(result: FetchedPartition, state: Advanced) -> None:
     result.high_watermark, result.log_start_offset = state.high_watermark, state.log_start
     unstable_from = state.unstable_from
     result.last_stable_offset = result.high_watermark if unstable_from < 0 else unstable_from
 
 
-def _count(traffic: Counters, results: list[FetchedPartition]) -> None:
+def _count_fetch_traffic(traffic: Counters, results: list[FetchedPartition]) -> None:
     """Count one topic's part of a response. As in Kafka, each partition counts as a request."""
     traffic.fetches += len(results)
     size = 0
@@ -630,31 +645,33 @@ def _count(traffic: Counters, results: list[FetchedPartition]) -> None:
     traffic.bytes_out += size
 
 
-def fetch(partitions: Partitions, exchange: Exchange, read: Fetch | FetchRequest) -> None:
+def handle_fetch(partitions: Partitions, exchange: Exchange, read: Fetch | FetchRequest) -> None:
     """Handler of Fetch, which the quick reader or the decoder has read."""
     cluster = partitions.cluster
-    request = read if isinstance(read, Fetch) else fetch_of(read, exchange.header.api_version)
+    request = read if isinstance(read, Fetch) else convert_fetch_request(read, exchange.header.api_version)
     began = cluster.loop.time()
     try:
-        visit = partitions.sessions.visit(request, exchange.header.api_version >= IDS_SINCE, int(began * 1000))
+        visit = partitions.sessions.begin_fetch(request, exchange.header.api_version >= IDS_SINCE, int(began * 1000))
     except errors.KafkaError as error:
-        exchange.answer(Fetched(error.code))
+        exchange.send_response(Fetched(error.code))
         return
-    cluster.confirmation.keep()
+    cluster.confirmation.renew_if_due()
     if visit.session_size > SMALL:
         exchange.small = False
     if exchange.small:
-        FetchCall(partitions, exchange, request, visit, began).attempt()
+        FetchCall(partitions, exchange, request, visit, began).try_complete()
     else:
-        LargeFetchCall(partitions, exchange, request, visit, began).attempt()
+        LargeFetchCall(partitions, exchange, request, visit, began).try_complete()
 
 
-async def fetch_in_steps(partitions: Partitions, exchange: Exchange, request: FetchRequest) -> None:
+async def handle_large_fetch(partitions: Partitions, exchange: Exchange, request: FetchRequest) -> None:
     """Handler of a large Fetch. Not all versions have room for an error, so too large a fetch ends its connection."""
-    most = most_named(partitions.cluster.config)
+    most = max_items_per_request(partitions.cluster.config)
     for topics in (request.topics, request.forgotten_topics_data):
-        named = sum([len(topics[at].partitions) or 1 async for at in paced(range(len(topics)))])
+        named = sum([len(topics[at].partitions) or 1 async for at in iter_yielding(range(len(topics)))])
         if named > most:
-            exchange.connection.refuse(f"bad Fetch request: {named} partitions; {most} are allowed (limits.partitions)")
+            exchange.connection.close_with_warning(
+                f"bad Fetch request: {named} partitions; {most} are allowed (limits.partitions)"
+            )
             return
-    fetch(partitions, exchange, await finished(fetch_of_in_steps(request, exchange.header.api_version)))
+    handle_fetch(partitions, exchange, await run_steps(convert_fetch_in_steps(request, exchange.header.api_version)))

@@ -55,7 +55,7 @@ class SessionPart:
         # The wait list of its source, while the partition sleeps.
         self.wait_list: WaitList | None = None
 
-    def tells(self, result: FetchedPartition) -> bool:
+    def update_last_sent(self, result: FetchedPartition) -> bool:
         """Remember this result as told to the client; False if it holds no news for the client."""
         news = bool(result.records) or result.error_code != 0 or result.preferred_read_replica >= 0
         high_watermark = -1 if result.error_code else result.high_watermark
@@ -100,7 +100,7 @@ class FetchSession(Waiter):
 
     def wake(self, part: SessionPart, /) -> None:
         """Read this sleeping partition again."""
-        self.make_due(part)
+        self.mark_for_reading(part)
         if self.on_due is not None:
             self.on_due(None)
 
@@ -108,11 +108,11 @@ class FetchSession(Waiter):
         """Read all partitions again."""
         if len(self.due) < len(self.parts):
             for part in self.parts.values():
-                self.make_due(part)
+                self.mark_for_reading(part)
             if self.on_due is not None:
                 self.on_due(None)
 
-    def make_due(self, part: SessionPart) -> None:
+    def mark_for_reading(self, part: SessionPart) -> None:
         """Have the next attempt read this partition. One that is due already keeps its place."""
         if part.wait_list:
             part.wait_list.pop(self, None)
@@ -121,7 +121,7 @@ class FetchSession(Waiter):
 
 
 class Visit:
-    """One fetch: ``topics`` are the partitions to read, and ``settle`` fits the response to the session, if any."""
+    """One fetch: ``topics`` are the partitions to read, and ``finalize_response`` fits the response to the session, if any."""
 
     __slots__ = ("_by_id", "_number", "_opens", "_session", "_sessions", "empty", "session_size", "topics")
 
@@ -144,25 +144,25 @@ class Visit:
         # Whether the fetch has no partition at all.
         self.empty: bool = not topics and session is None
 
-    def overtaken(self) -> None:
+    def detach_from_session(self) -> None:
         """A newer request continues the session, so the client has given up the connection of this one."""
         self._session = None
 
-    def attend(self, on_due: Callable[[None], object] | None) -> None:
+    def set_wake_callback(self, on_due: Callable[[None], object] | None) -> None:
         """Call ``on_due`` whenever a partition of the session wakes; None ends that."""
         if self._session is not None:
             self._session.on_due = on_due
 
-    def renew(self, version: int) -> None:
+    def refresh_due_partitions(self, version: int) -> None:
         """Bring ``topics`` up to date for an attempt. No partition sleeps past a ``version`` of the metadata, or -1."""
         session = self._session
         if session is not None:
             if version != session.version or version < 0:
                 session.wake_all()
                 session.version = version
-            self.topics = _grouped(session.due)
+            self.topics = _group_by_topic(session.due)
 
-    def sleeps(self, name: str, result: FetchedPartition, wait_list: WaitList) -> bool:
+    def park_partition_if_unchanged(self, name: str, result: FetchedPartition, wait_list: WaitList) -> bool:
         """Let this partition of a session sleep, if the client knows this result without records already."""
         session = self._session
         if session is None or session.ended:
@@ -176,10 +176,10 @@ class Visit:
         part.wait_list, wait_list[session] = wait_list, part
         return True
 
-    def settle(self, response: Fetched, now_ms: int) -> None:
+    def finalize_response(self, response: Fetched, now_ms: int) -> None:
         """Set the response's session id, and leave out what the client knows already."""
         if self._opens:
-            response.session_id = self._sessions.open(self._by_id, self._parts_of(response), now_ms)
+            response.session_id = self._sessions.open(self._by_id, self._build_session_partitions(response), now_ms)
             return
         session = self._session
         response.session_id = self._number
@@ -192,7 +192,7 @@ class Visit:
             name, kept = self.topics[at][0], []
             for result in topic.partitions:
                 part = session.parts.get((name, result.partition_index))
-                if part is None or part.tells(result):
+                if part is None or part.update_last_sent(result):
                     kept.append(result)
                     if part is not None and result.records:
                         # The next fetch reads the other partitions first.
@@ -203,12 +203,12 @@ class Visit:
                 with_news.append(topic)
         response.responses = with_news
 
-    def _parts_of(self, response: Fetched) -> dict[Place, SessionPart]:
+    def _build_session_partitions(self, response: Fetched) -> dict[Place, SessionPart]:
         parts: dict[Place, SessionPart] = {}
         for topic, (name, wanted) in zip(response.responses, self.topics, strict=True):
             for asked, result in zip(wanted, topic.partitions, strict=True):
                 part = parts[name, asked.partition] = SessionPart(name, asked)
-                part.tells(result)
+                part.update_last_sent(result)
         return parts
 
 
@@ -241,7 +241,7 @@ class Sessions:
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def visit(self, request: Fetch, by_id: bool, now_ms: int) -> Visit:
+    def begin_fetch(self, request: Fetch, by_id: bool, now_ms: int) -> Visit:
         """The partitions that this request reads, from the request and its session.
 
         Raises ``FetchSessionIdNotFoundError``, ``InvalidFetchSessionEpochError`` or ``FetchSessionTopicIdError``; the
@@ -249,7 +249,7 @@ class Sessions:
         """
         epoch = request.session_epoch
         if epoch in (FIRST, LAST):
-            self._end(request.session_id)
+            self._close_session(request.session_id)
             return Visit(self, request.topics, by_id, opens=epoch == FIRST and bool(request.topics))
         session = self._sessions.get(request.session_id)
         if session is None:
@@ -264,14 +264,14 @@ class Sessions:
             )
         # The client has given up the fetch that may still wait.
         session.on_due = None
-        self._change(session, request)
+        self._apply_incremental_request(session, request)
         if not session.parts:
-            self._end(session.number)
+            self._close_session(session.number)
             return Visit(self, [], by_id)
         if len(session.parts) > self._largest or (
-            self.partitions > self._room and not self._make_room(0, 0, now_ms, spared=session)
+            self.partitions > self._room and not self._evict_until_fits(0, 0, now_ms, spared=session)
         ):
-            self._end(session.number)
+            self._close_session(session.number)
             raise errors.FetchSessionIdNotFoundError(
                 f"there is no room for the {len(session.parts)} partitions of the session"
             )
@@ -279,14 +279,14 @@ class Sessions:
         session.used_ms = now_ms
         self._sessions.move_to_end(session.number)
         if session.visit is not None:
-            session.visit.overtaken()
+            session.visit.detach_from_session()
         session.visit = Visit(self, [], by_id, session=session)
         return session.visit
 
-    def _change(self, session: FetchSession, request: Fetch) -> None:
+    def _apply_incremental_request(self, session: FetchSession, request: Fetch) -> None:
         for name, _ in request.topics:
             if len(name) > NAME_MAX:
-                self._end(session.number)
+                self._close_session(session.number)
                 raise errors.FetchSessionIdNotFoundError(f"a topic's name cannot have {len(name)} characters")
         parts, before = session.parts, len(session.parts)
         for name, partitions in request.topics:
@@ -297,17 +297,21 @@ class Sessions:
                     part = parts[place] = SessionPart(name, asked)
                 part.asked = asked
                 if part not in session.due:
-                    session.make_due(part)
+                    session.mark_for_reading(part)
         for name, numbers in request.forgotten:
             for number in numbers:
                 if (part := parts.pop((name, number), None)) is not None:
-                    session.make_due(part)
+                    session.mark_for_reading(part)
                     del session.due[part]
         self.partitions += len(parts) - before
 
     def open(self, by_id: bool, parts: dict[Place, SessionPart], now_ms: int) -> int:
         """Begin a session with these partitions; its id, or 0 if there is no room."""
-        if not parts or any(len(name) > NAME_MAX for name, _ in parts) or not self._make_room(1, len(parts), now_ms):
+        if (
+            not parts
+            or any(len(name) > NAME_MAX for name, _ in parts)
+            or not self._evict_until_fits(1, len(parts), now_ms)
+        ):
             return NONE
         number = 0
         while not number or number in self._sessions:
@@ -317,17 +321,19 @@ class Sessions:
         self.partitions += len(parts)
         return number
 
-    def _make_room(self, sessions: int, partitions: int, now_ms: int, spared: FetchSession | None = None) -> bool:
+    def _evict_until_fits(
+        self, sessions: int, partitions: int, now_ms: int, spared: FetchSession | None = None
+    ) -> bool:
         """Remove sessions until this many more sessions and partitions fit; False if they cannot."""
         while len(self._sessions) + sessions > self._slots or self.partitions + partitions > self._room:
             size = partitions if spared is None else len(spared.parts)
-            gone = self._least(size, now_ms, spared) if partitions <= self._room else None
+            gone = self._eviction_candidate(size, now_ms, spared) if partitions <= self._room else None
             if gone is None:
                 return False
-            self._end(gone.number)
+            self._close_session(gone.number)
         return True
 
-    def _least(self, size: int, now_ms: int, spared: FetchSession | None) -> FetchSession | None:
+    def _eviction_candidate(self, size: int, now_ms: int, spared: FetchSession | None) -> FetchSession | None:
         """The session to remove in favour of one with ``size`` partitions; None if there is none."""
         longest = next((session for session in self._sessions.values() if session is not spared), None)
         if longest is None or now_ms - longest.used_ms > self._idle_ms:
@@ -340,7 +346,7 @@ class Sessions:
         smallest = min(old, key=lambda session: len(session.parts), default=None)
         return smallest if smallest is not None and len(smallest.parts) < size else None
 
-    def _end(self, number: int) -> None:
+    def _close_session(self, number: int) -> None:
         session = self._sessions.pop(number, None)
         if session is not None:
             self.partitions -= len(session.parts)
@@ -349,7 +355,7 @@ class Sessions:
             session.wake_all()
 
 
-def _grouped(parts: dict[SessionPart, None]) -> list[tuple[str, list[AskedPartition]]]:
+def _group_by_topic(parts: dict[SessionPart, None]) -> list[tuple[str, list[AskedPartition]]]:
     """The partitions in their order, with one entry for each run of partitions of the same topic."""
     topics: list[tuple[str, list[AskedPartition]]] = []
     last = None

@@ -20,7 +20,7 @@ from ...lanes.pool import LanePool
 from ...messages import Advanced, Message, Watch
 from ...metadata.image import Key, Topic
 from ..port.connection import Connection
-from .follower_rules import NO_REPLICA, Redirects, holds, near_follower
+from .follower_rules import NO_REPLICA, Redirects, follower_in_rack, is_offset_in_local_log
 from .leader_lane import LeaderLane
 from .links import check_client_epoch
 from .sources import FetchSource, Sources
@@ -57,15 +57,24 @@ class FollowerReads:
         self._watched: dict[Key, _Watched] = {}
         self._lanes: LanePool[Key] = LanePool(cluster.loop, self._dial)
 
-    def redirect(self, connection: Connection, rack: str, source: FetchSource, offset: int, began: float) -> int:
+    def choose_read_replica(
+        self, connection: Connection, rack: str, source: FetchSource, offset: int, began: float
+    ) -> int:
         """At the leader: the follower to which this fetch is sent, or ``NO_REPLICA``."""
         state, key, config = source.state, source.link.key, self._cluster.config
-        if rack == config.node.rack or state is None or offset > state.high_watermark or not holds(state, offset):
+        if (
+            rack == config.node.rack
+            or state is None
+            or offset > state.high_watermark
+            or not is_offset_in_local_log(state, offset)
+        ):
             return NO_REPLICA
-        node = near_follower(self._cluster.image, key, rack, connection.listener.label)
-        return node if node != NO_REPLICA and self._redirects.allow((connection.peer, key), began) else NO_REPLICA
+        node = follower_in_rack(self._cluster.image, key, rack, connection.listener.label)
+        return (
+            node if node != NO_REPLICA and self._redirects.allow_redirect((connection.peer, key), began) else NO_REPLICA
+        )
 
-    def source(self, topic: Topic, asked: AskedPartition, rack: str) -> FetchSource | None:
+    def local_follower_source(self, topic: Topic, asked: AskedPartition, rack: str) -> FetchSource | None:
         """At another node: the follower's source; None if no in-sync follower of this rack is here.
 
         The source has no state until the follower has answered. Raises the ``KafkaError`` that sends the consumer back.
@@ -86,21 +95,21 @@ class FollowerReads:
             view = LogView(f"{cluster.data_dir}/{topic.name}-{asked.partition}", descriptors=self._sources.descriptors)
             source = FetchSource(LeaderLane(cluster, key), view, self._sources)
             watched = self._watched[key] = _Watched(source, partition.leader_epoch, now, now)
-            self._ask(watched, -1)
+            self._send_watch_request(watched, -1)
         watched.used_at, state = now, watched.source.state
         if state is None and now > watched.began + STATE_S:
-            self._end(watched, "it does not accept a lane")
-        if watched.ended or (state is not None and not holds(state, asked.fetch_offset)):
+            self._stop_watching(watched, "it does not accept a lane")
+        if watched.ended or (state is not None and not is_offset_in_local_log(state, asked.fetch_offset)):
             raise NotLeaderOrFollowerError(f"this follower cannot serve offset {asked.fetch_offset}")
         return watched.source
 
-    def follow(self, touched: Collection[Key]) -> None:
+    def on_partitions_changed(self, touched: Collection[Key]) -> None:
         """These partitions have changed in the image."""
         for key in touched:
             if (watched := self._watched.get(key)) is not None:
                 now = self._cluster.image.partition(*key)
                 if now is None or now.leader_epoch != watched.epoch or self._cluster.node not in now.isr:
-                    self._end(watched, "the leader or the ISR has changed")
+                    self._stop_watching(watched, "the leader or the ISR has changed")
 
     def close(self) -> None:
         """The gateway ends."""
@@ -113,7 +122,7 @@ class FollowerReads:
             socket_path(self._cluster.data_dir / "run", f"replica-{key[0]}-{key[1]}")
         )
 
-    def _ask(self, watched: _Watched, offset: int) -> None:
+    def _send_watch_request(self, watched: _Watched, offset: int) -> None:
         watch, on_reply = Watch(epoch=watched.epoch, offset=offset), partial(self._on_reply, watched, offset)
         self._lanes.call(watched.source.link.key, watch, on_reply, STATE_S if offset < 0 else WATCH_S)
 
@@ -122,21 +131,21 @@ class FollowerReads:
         if watched.ended:
             return
         if not source.waiters and self._cluster.loop.time() > watched.used_at + WATCH_S:
-            self._end(watched, "it has no readers")
+            self._stop_watching(watched, "it has no readers")
         elif isinstance(reply, Advanced):
             source.state = reply
             source.wake_all()
-            self._ask(watched, reply.high_watermark)
+            self._send_watch_request(watched, reply.high_watermark)
         elif isinstance(reply, LaneTimeout) and offset >= 0:
-            self._ask(watched, -1)
+            self._send_watch_request(watched, -1)
         else:
-            self._end(watched, str(reply))
+            self._stop_watching(watched, str(reply))
 
-    def _end(self, watched: _Watched, reason: str) -> None:
+    def _stop_watching(self, watched: _Watched, reason: str) -> None:
         if not watched.ended:
             watched.ended, key = True, watched.source.link.key
             log.debug("the follower of %s-%d serves no consumers: %s", *key, reason)
-            self._lanes.retire(key, reason)
+            self._lanes.close_when_drained(key, reason)
             watched.source.close_files()
             watched.source.wake_all()
-            self._cluster.after(AGAIN_S, self._watched.pop, key)
+            self._cluster.call_later(AGAIN_S, self._watched.pop, key)

@@ -18,7 +18,7 @@ SERVED_S = 120.0
 REMEMBERED_MAX = 100_000
 
 
-def near_follower(image: MetadataImage, key: Key, rack: str, listener: str) -> int:
+def follower_in_rack(image: MetadataImage, key: Key, rack: str, listener: str) -> int:
     """An in-sync follower in this rack that has the client's listener; ``NO_REPLICA`` if the leader shall serve."""
     partition = image.partition(*key)
     if partition is None:
@@ -33,7 +33,7 @@ def near_follower(image: MetadataImage, key: Key, rack: str, listener: str) -> i
     return NO_REPLICA if not near or partition.leader in near else near[key[1] % len(near)]
 
 
-def holds(state: Advanced, offset: int) -> bool:
+def is_offset_in_local_log(state: Advanced, offset: int) -> bool:
     """Whether the offset is in the local log. Above the high watermark, a consumer waits."""
     return max(state.log_start, state.local_start) <= offset <= state.end
 
@@ -49,7 +49,7 @@ class Redirects:
         # When each consumer was sent away, and when it came back.
         self._times: OrderedDict[Hashable, tuple[float, float | None]] = OrderedDict()
 
-    def allow(self, reader: Hashable, began: float) -> bool:
+    def allow_redirect(self, reader: Hashable, began: float) -> bool:
         """Whether to redirect the fetch that began at this time. Each attempt of a fetch gets the same answer."""
         sent_at, back_at = self._times.get(reader, (began, None))
         if back_at is None and sent_at < began < sent_at + SERVED_S:

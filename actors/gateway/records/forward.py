@@ -13,8 +13,8 @@ from typing import Protocol
 
 from logeion.wire.errors import ConfigError
 
-from ...lanes.kept_lane import reach
-from ...lanes.lane import Lane, LaneClosed, refuse
+from ...lanes.kept_lane import dial_until_accepted
+from ...lanes.lane import Lane, LaneClosed, refuse_unknown_message
 from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
 from ...messages import AnyMessage, VerifyTransaction, leader_socket
@@ -34,9 +34,9 @@ class Forwarder(Protocol):
     cluster: ClusterView
     key: Key
 
-    def reached(self, node: int) -> None: ...
-    def unreached(self) -> None: ...
-    def verify(self, lane: Lane, request: int, message: VerifyTransaction) -> None: ...
+    def on_forward_lane_opened(self, node: int) -> None: ...
+    def on_forward_lane_lost(self) -> None: ...
+    def verify_transaction(self, lane: Lane, request: int, message: VerifyTransaction) -> None: ...
 
 
 class Forward:
@@ -51,36 +51,36 @@ class Forward:
         self._link = link
         self._address = (leader.cluster_host, leader.cluster_port)
         self._pool: LanePool[Route] = LanePool(
-            link.cluster.loop, self._reach, on_open=self._opened, on_closed=self._gone
+            link.cluster.loop, self._dial_until_connected, on_open=self._on_lane_opened, on_closed=self._on_lane_closed
         )
-        self._pool.need(Route(*link.key, leader.node, epoch))
+        self._pool.get_or_start_dial(Route(*link.key, leader.node, epoch))
 
-    async def _reach(self, route: Route) -> Lane:
+    async def _dial_until_connected(self, route: Route) -> Lane:
         system, name = self._link.cluster.system, leader_socket(*self._link.key)
         dial = partial(dial_leader, system, route, name, self._address, self._on_message, or_later=True, timeout_s=None)
         try:
-            return await reach(dial, longest_s=LONGEST_S)
+            return await dial_until_accepted(dial, longest_s=LONGEST_S)
         except ConfigError as error:
             # A missing secret file must not end the gateway for all clients. The held batches fail when they expire.
             log.error("nothing can be forwarded to node %d: %s", self.node, error)
             raise LaneClosed(str(error)) from error
 
-    def _opened(self, route: Route, lane: Lane) -> None:
+    def _on_lane_opened(self, route: Route, lane: Lane) -> None:
         assert lane.peer is not None and lane.peer.epoch is not None
         self.lane, self.peer_epoch = lane, lane.peer.epoch
-        self._link.reached(self.node)
+        self._link.on_forward_lane_opened(self.node)
 
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, VerifyTransaction):
-            self._link.verify(lane, request, message)
+            self._link.verify_transaction(lane, request, message)
         else:
-            refuse(lane, request, message)
+            refuse_unknown_message(lane, request, message)
 
-    def _gone(self, route: Route) -> None:
+    def _on_lane_closed(self, route: Route) -> None:
         log.info("the lane to %s on node %d closed", self._link.key, self.node)
         self.lane = None
-        self._pool.need(route)
-        self._link.unreached()
+        self._pool.get_or_start_dial(route)
+        self._link.on_forward_lane_lost()
 
     def close(self) -> None:
         """Stop forwarding, and close the lane."""

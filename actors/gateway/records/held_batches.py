@@ -41,8 +41,8 @@ class HeldBatches(Generic[Work]):
         self._held: dict[int, Held[Work]] = {}
 
     @property
-    def holds(self) -> bool:
-        """Whether anything is held, so that ``expire`` must be called in time."""
+    def has_held_batches(self) -> bool:
+        """Whether anything is held, so that ``pop_expired`` must be called in time."""
         return bool(self._held)
 
     @property
@@ -51,7 +51,7 @@ class HeldBatches(Generic[Work]):
         return not self._sent and not self._held
 
     @property
-    def under_way(self) -> bool:
+    def has_in_flight(self) -> bool:
         """Whether a batch was sent to the leader and is not answered."""
         return bool(self._sent)
 
@@ -60,7 +60,7 @@ class HeldBatches(Generic[Work]):
         """The earliest time, in milliseconds, at which a held batch expires; 0 if nothing is held."""
         return min([held.until_ms for held in self._held.values()], default=0)
 
-    def submit(self, held: Held[Work]) -> bool:
+    def try_mark_in_flight(self, held: Held[Work]) -> bool:
         """Take a new batch only if it is to be sent now; whether it is."""
         if not self.up or self._held:
             return False
@@ -68,86 +68,86 @@ class HeldBatches(Generic[Work]):
         self._sent[held.number] = held
         return True
 
-    def keep(self, held: Held[Work], now_ms: int) -> None:
-        """Hold a new batch that ``submit`` did not take."""
+    def hold_new_batch(self, held: Held[Work], now_ms: int) -> None:
+        """Hold a new batch that ``try_mark_in_flight`` did not take."""
         self._number = held.number = self._number + 1
-        self._hold(held, now_ms)
+        self._hold_batch(held, now_ms)
 
-    def answered(self, held: Held[Work]) -> bool:
+    def on_response(self, held: Held[Work]) -> bool:
         """The leader has answered this batch; False if the batch was not waiting for that any more."""
         return self._sent.pop(held.number, None) is not None
 
-    def not_leader(self, held: Held[Work], now_ms: int) -> bool:
+    def on_not_leader(self, held: Held[Work], now_ms: int) -> bool:
         """The leader refused this batch because it no longer leads: False if the batch must fail, True if it is held.
 
         A leader that resigns also refuses batches that it has written but not yet answered, and it may lead again. So
         only a batch whose second copy the log would recognise is held for the next leader.
 
-        New batches are held from now on, until ``serving``: the leader will refuse those behind this one as well.
+        New batches are held from now on, until ``resume_sending``: the leader will refuse those behind this one as well.
         """
         self.up = False
         if self._sent.pop(held.number, None) is None:
             return True
         if held.acks == 0 or not held.idempotent:
             return False
-        self._hold(held, now_ms)
+        self._hold_batch(held, now_ms)
         return True
 
-    def hold(self) -> None:
-        """The leader is about to end: new batches are held until ``serving``."""
+    def pause_sending(self) -> None:
+        """The leader is about to end: new batches are held until ``resume_sending``."""
         self.up = False
 
-    def lost(self, now_ms: int) -> list[Held[Work]]:
+    def on_leader_lost(self, now_ms: int) -> list[Held[Work]]:
         """The leader is gone. Returns the batches that must fail: sent, and no log would recognise a second copy."""
         self.up = False
         failed: list[Held[Work]] = []
         for held in self._sent.values():
             if held.idempotent and held.acks != 0:
-                self._hold(held, now_ms)
+                self._hold_batch(held, now_ms)
             else:
                 failed.append(held)
         self._sent.clear()
         return failed
 
-    def moved(self, now_ms: int) -> list[Held[Work]]:
-        """Another host leads: like ``lost``, but held batches without a producer id fail too. Returns all that fail."""
-        failed = self.lost(now_ms)
+    def on_leader_moved(self, now_ms: int) -> list[Held[Work]]:
+        """Another host leads: like ``on_leader_lost``, but held batches without a producer id fail too. Returns all that fail."""
+        failed = self.on_leader_lost(now_ms)
         failed += [held for held in self._held.values() if not held.idempotent]
         for held in failed:
             self._held.pop(held.number, None)
         return sorted(failed, key=lambda held: held.number)
 
-    def serving(self) -> list[Held[Work]]:
+    def resume_sending(self) -> list[Held[Work]]:
         """A leader serves. Returns all held batches, to be sent in this order."""
         self.up = True
-        again = self.waiting()
+        again = self.waiting_batches()
         self._held.clear()
         for held in again:
             self._sent[held.number] = held
         return again
 
-    def expire(self, now_ms: int) -> list[Held[Work]]:
+    def pop_expired(self, now_ms: int) -> list[Held[Work]]:
         """Remove and return the batches that were held too long, in order."""
         late = [self._held[number] for number in sorted(self._held) if self._held[number].until_ms <= now_ms]
         for held in late:
             del self._held[held.number]
         return late
 
-    def waiting(self) -> list[Held[Work]]:
+    def waiting_batches(self) -> list[Held[Work]]:
         """The batches that wait for a leader, in order."""
         return [self._held[number] for number in sorted(self._held)]
 
-    def unanswered(self) -> Iterator[Work]:
+    def in_flight_batches(self) -> Iterator[Work]:
         """The batches that were sent to the leader and are not answered, the newest first."""
         for held in reversed(self._sent.values()):
             yield held.work
 
-    def withdraw(self, held: Held[Work]) -> None:
+    def remove_batch(self, held: Held[Work]) -> None:
         """Forget this batch; the caller fails it."""
         self._sent.pop(held.number, None)
         self._held.pop(held.number, None)
 
-    def give_up(self) -> list[Held[Work]]:
+    def pop_all(self) -> list[Held[Work]]:
         """No leader will serve here. Returns all unanswered batches, in order."""
         self.up = False
         everything = sorted([*self._sent.values(), *self._held.values()], key=lambda held: held.number)
@@ -155,7 +155,7 @@ class HeldBatches(Generic[Work]):
         self._held.clear()
         return everything
 
-    def _hold(self, held: Held[Work], now_ms: int) -> None:
+    def _hold_batch(self, held: Held[Work], now_ms: int) -> None:
         if not held.until_ms:
             held.until_ms = now_ms + held.hold_ms
         self._held[held.number] = held

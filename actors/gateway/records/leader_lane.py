@@ -28,7 +28,7 @@ class LeaderLane:
         """Whether a leader can be asked: by the open lane, or by one that is dialled for it."""
         return self.lane is not None or (self.key in self.cluster.leaders and self.offline is None and not self.away)
 
-    def need(self) -> None:
+    def ensure_connecting(self) -> None:
         """Have the leader dialled, at once or as soon as one runs, unless a lane to it is open."""
         if self.lane is None and not self.away:
             self.cluster.want_leader(self.key)

@@ -12,7 +12,7 @@ from ...lanes.lane import LaneError
 from ...messages import Message
 from ...metadata.image import PartitionChanged, Topic
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.lane_errors import PARTITION, Reply, as_kafka, checked
+from ..core.lane_errors import PARTITION, Reply, check_reply_type, to_kafka_error
 from ..core.requests import Deadline
 from .partitions import Partitions
 
@@ -22,17 +22,17 @@ WATERMARK_S = 10.0
 ASK_AGAIN_S = 0.05
 
 
-def led_partition(cluster: ClusterView, name: str, index: int) -> tuple[Topic, PartitionChanged]:
+def require_local_leader(cluster: ClusterView, name: str, index: int) -> tuple[Topic, PartitionChanged]:
     """The image's state of a partition that this node leads; raises Kafka's error if it does not lead it."""
     topic = cluster.image.topic(name)
     if topic is None:
         raise UnknownTopicOrPartitionError("there is no such topic")
-    if code := cluster.leader_code(topic.topic_id, index):
+    if code := cluster.leader_error_code(topic.topic_id, index):
         raise for_code(code)(f"partition {name}-{index}")
     return topic, topic.partitions[index]
 
 
-async def ask_partition(
+async def call_partition_leader(
     partitions: Partitions,
     topic_id: str,
     partition: int,
@@ -43,13 +43,13 @@ async def ask_partition(
 ) -> Reply:
     """The answer of this host's leader to ``make(leader_epoch)``; raises KafkaError."""
     try:
-        reply = await partitions.ask_partition(topic_id, partition, make, deadline.left, payload)
+        reply = await partitions.call_partition_leader(topic_id, partition, make, deadline.remaining_s, payload)
     except LaneError as error:
-        raise as_kafka(error, PARTITION) from error
-    return checked(reply, expected)
+        raise to_kafka_error(error, PARTITION) from error
+    return check_reply_type(reply, expected)
 
 
-async def ask_with_watermark(
+async def call_leader_await_watermark(
     partitions: Partitions,
     topic_id: str,
     partition: int,
@@ -58,25 +58,25 @@ async def ask_with_watermark(
     deadline: Deadline,
     patience: Deadline,
 ) -> Reply:
-    """``ask_partition`` that waits until ``patience`` ends for a new leader to know its high watermark.
+    """``call_partition_leader`` that waits until ``patience`` ends for a new leader to know its high watermark.
 
     librdkafka does not retry after OFFSET_NOT_AVAILABLE. The wait is here, because a leader that holds back its answer
     is suspected of hanging.
     """
     while True:
         try:
-            return await ask_partition(partitions, topic_id, partition, make, expected, deadline)
+            return await call_partition_leader(partitions, topic_id, partition, make, expected, deadline)
         except OffsetNotAvailableError:
             link, now = partitions.links.get((topic_id, partition)), partitions.cluster.loop.time()
             if link is None:
                 raise
             if link.watermark_wait[0] != link.epoch:
                 link.watermark_wait = (link.epoch, now + WATERMARK_S)
-            if now >= link.watermark_wait[1] or not patience.left:
+            if now >= link.watermark_wait[1] or not patience.remaining_s:
                 raise
         await asyncio.sleep(ASK_AGAIN_S)
 
 
-def patience_within(deadline: Deadline) -> Deadline:
+def watermark_wait_deadline(deadline: Deadline) -> Deadline:
     """Until when one request waits for high watermarks. The client must still get the other partitions' results."""
-    return Deadline(min(deadline.left / 2, WATERMARK_S))
+    return Deadline(min(deadline.remaining_s / 2, WATERMARK_S))

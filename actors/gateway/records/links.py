@@ -17,7 +17,7 @@ from logeion.log.reading.view import LogView
 from logeion.wire import errors
 
 from ...lanes.calls import Call
-from ...lanes.lane import Lane, LaneClosed, LaneError, RefusedError, refuse
+from ...lanes.lane import Lane, LaneClosed, LaneError, RefusedError, refuse_unknown_message
 from ...lanes.stream import Frame
 from ...lanes.suspicion import Suspicion, Wait
 from ...messages import (
@@ -84,254 +84,260 @@ class Link(LeaderLane):
 
     # The lane -------------------------------------------------------------------------------------------------------
 
-    def runs(self, epoch: int) -> None:
+    def on_leader_running(self, epoch: int) -> None:
         """Node says that a leader in this epoch runs here."""
         self.offline = None
-        self.source.runs(epoch)
+        self.source.on_leader_running(epoch)
 
-    def connected(self, lane: Lane, epoch: int) -> None:
+    def on_connected(self, lane: Lane, epoch: int) -> None:
         """The leader on this lane serves: ask for its state, and send the held batches."""
-        self.runs(epoch)
+        self.on_leader_running(epoch)
         self.lane, self.epoch = lane, epoch
         lane.on_message = self._on_message
         self._probe = Watch(epoch=epoch, offset=-1)
         self._wait = Wait(lane, None)
         self._moving = 0
-        self.source.connected()
-        self._send_again(self.held_batches.serving())
+        self.source.on_connected()
+        self._resend_batches(self.held_batches.resume_sending())
 
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if lane is not self.lane:
             return
         if type(message) is Advanced:
-            self.source.notice(message)
+            self.source.on_state_notification(message)
         elif type(message) is WatchEnded:
-            self.source.unsubscribed()
+            self.source.on_unsubscribed()
         elif type(message) is VerifyTransaction:
-            self.verify(lane, request, message)
+            self.verify_transaction(lane, request, message)
         elif type(message) is HoldAppends:
-            self.hold(request)
+            self.pause_for_leader_move(request)
         elif type(message) is ResumeAppends:
             self.resume()
         else:
-            refuse(lane, request, message)
+            refuse_unknown_message(lane, request, message)
 
-    def disconnected(self, lane: Lane) -> None:
+    def on_disconnected(self, lane: Lane) -> None:
         """The lane to the leader closed: its process has ended, or only the lane broke."""
         if lane is not self.lane:
             return
         self.lane = self._wait = None
-        self.source.unsubscribed()
-        for held in self.held_batches.lost(self.cluster.now_ms()):
-            held.work.failed(
+        self.source.on_unsubscribed()
+        for held in self.held_batches.on_leader_lost(self.cluster.now_ms()):
+            held.work.on_append_failed(
                 errors.NotLeaderOrFollowerError("the partition's leader ended; whether it kept this is unknown")
             )
-        self._timers.holds(self, self.held_batches.next_deadline)
-        if self.held_batches.holds:
+        self._timers.schedule_batch_expiry(self, self.held_batches.next_deadline)
+        if self.held_batches.has_held_batches:
             # Most likely the leader's process has ended, and Node will say so; but perhaps only the lane broke.
-            self.need()
+            self.ensure_connecting()
 
-    def give_up(self, error: errors.KafkaError) -> None:
+    def mark_offline(self, error: errors.KafkaError) -> None:
         """No process will lead this partition here: all batches and fetches that wait for it fail with this error."""
         self.offline = error
-        self._end_forward()
-        self._hang_up("closed here")
-        self.source.unreachable()
-        for held in self.held_batches.give_up():
-            held.work.failed(error)
+        self._stop_forwarding()
+        self._close_lane("closed here")
+        self.source.on_leader_unreachable()
+        for held in self.held_batches.pop_all():
+            held.work.on_append_failed(error)
 
-    def _hang_up(self, reason: str) -> None:
+    def _close_lane(self, reason: str) -> None:
         lane, self.lane, self._wait = self.lane, None, None
-        self.source.unsubscribed()
+        self.source.on_unsubscribed()
         if lane is not None:
             lane.close(reason)
 
     # Led elsewhere --------------------------------------------------------------------------------------------------
 
-    def leave(self, partition: PartitionChanged) -> None:
+    def on_leadership_lost(self, partition: PartitionChanged) -> None:
         """This host no longer leads the partition: answer parked fetches, forward held batches to the new leader."""
         leading = (partition.leader, partition.leader_epoch)
         if self._forward is not None and (self._forward.node, self._forward.epoch) == leading:
             return
-        self._end_forward()
-        self._hang_up("another node leads")
+        self._stop_forwarding()
+        self._close_lane("another node leads")
         if not self.away:
             self.away, self.source.state, self.epoch = True, None, -1
             self.source.close_files()
-        self.source.unreachable()
-        for held in self.held_batches.moved(self.cluster.now_ms()):
-            held.work.failed(errors.NotLeaderOrFollowerError("this node does not lead the partition any more"))
-        self._timers.holds(self, self.held_batches.next_deadline)
+        self.source.on_leader_unreachable()
+        for held in self.held_batches.on_leader_moved(self.cluster.now_ms()):
+            held.work.on_append_failed(
+                errors.NotLeaderOrFollowerError("this node does not lead the partition any more")
+            )
+        self._timers.schedule_batch_expiry(self, self.held_batches.next_deadline)
         leader = self.cluster.image.brokers.get(partition.leader)
-        if self.held_batches.holds and leader is not None and leader.cluster_port:
+        if self.held_batches.has_held_batches and leader is not None and leader.cluster_port:
             self._forward = Forward(self, leader, partition.leader_epoch)
         self._end_if_empty()
 
-    def come_back(self) -> None:
+    def on_leadership_regained(self) -> None:
         """This host leads the partition again; the leader's process will be dialled when it runs."""
         if self.away:
             self.away = False
-            self._end_forward()
-            self.unreached()
+            self._stop_forwarding()
+            self.on_forward_lane_lost()
 
-    def reached(self, node: int) -> None:
+    def on_forward_lane_opened(self, node: int) -> None:
         """The lane to the leader on the other host is open: send all held batches, in order."""
-        again = self.held_batches.serving()
+        again = self.held_batches.resume_sending()
         log.info("%d held batches of %s-%d go to node %d", len(again), *self.key, node)
-        self._send_again(again)
+        self._resend_batches(again)
         self._end_if_empty()
 
-    def unreached(self) -> None:
+    def on_forward_lane_lost(self) -> None:
         """The lane to the new leader is gone: hold the batches again that it has not answered."""
-        self.held_batches.lost(self.cluster.now_ms())
-        self._timers.holds(self, self.held_batches.next_deadline)
+        self.held_batches.on_leader_lost(self.cluster.now_ms())
+        self._timers.schedule_batch_expiry(self, self.held_batches.next_deadline)
 
     def close(self) -> None:
         """The gateway ends."""
-        self._end_forward()
+        self._stop_forwarding()
         self.source.close()
 
-    def _end_forward(self) -> None:
+    def _stop_forwarding(self) -> None:
         forward, self._forward = self._forward, None
         if forward is not None:
             forward.close()
 
     def _end_if_empty(self) -> None:
         if self.away and self.held_batches.empty:
-            self._end_forward()
+            self._stop_forwarding()
             self._on_ended(self)
 
     # Appends --------------------------------------------------------------------------------------------------------
 
-    def submit(self, held: Held[Part]) -> None:
+    def submit_batch(self, held: Held[Part]) -> None:
         """Append this batch now, or hold it until a leader serves."""
         if self.offline is not None:
-            held.work.failed(self.offline)
+            held.work.on_append_failed(self.offline)
             return
-        if self.held_batches.submit(held):
-            self._send(held)
+        if self.held_batches.try_mark_in_flight(held):
+            self._send_batch(held)
             return
         expected = self._moving != 0 or (self.lane is None and self.reachable)
         if expected:
             held.hold_ms = max(held.hold_ms, DIAL_MS)
         if held.acks == 0 and not expected:
-            held.work.failed(errors.NotLeaderOrFollowerError("no leader serves, and acks=0 is not held"))
+            held.work.on_append_failed(errors.NotLeaderOrFollowerError("no leader serves, and acks=0 is not held"))
         else:
-            self.held_batches.keep(held, self.cluster.now_ms())
-            self._timers.holds(self, held.until_ms)
-            self.need()
+            self.held_batches.hold_new_batch(held, self.cluster.now_ms())
+            self._timers.schedule_batch_expiry(self, held.until_ms)
+            self.ensure_connecting()
 
-    def hold(self, request: int) -> None:
+    def pause_for_leader_move(self, request: int) -> None:
         """The leader moves to another worker: keep new batches, and tell the leader when it has answered all others."""
         self._moving = request
-        self.held_batches.hold()
-        self._let_move()
+        self.held_batches.pause_sending()
+        self._allow_move_if_drained()
 
     def resume(self) -> None:
         """The leader stays: send it the held batches."""
         if self._moving:
             self._moving = 0
-            self._send_again(self.held_batches.serving())
+            self._resend_batches(self.held_batches.resume_sending())
 
-    def _let_move(self) -> None:
-        if self.lane is not None and not self.held_batches.under_way:
+    def _allow_move_if_drained(self) -> None:
+        if self.lane is not None and not self.held_batches.has_in_flight:
             self.lane.reply(self._moving, Done())
 
-    def expire(self, now_ms: int) -> None:
+    def expire_held_batches(self, now_ms: int) -> None:
         """Fail batches that were held too long, and those behind them."""
-        late = self.held_batches.expire(now_ms)
+        late = self.held_batches.pop_expired(now_ms)
         for held in late:
-            held.work.failed(errors.NotLeaderOrFollowerError("no leader of the partition served in time"))
+            held.work.on_append_failed(errors.NotLeaderOrFollowerError("no leader of the partition served in time"))
         if late:
-            for held in self.held_batches.waiting():
-                self._is_refused(held)
+            for held in self.held_batches.waiting_batches():
+                self._fail_if_earlier_refused(held)
             self._end_if_empty()
-        self._timers.holds(self, self.held_batches.next_deadline)
+        self._timers.schedule_batch_expiry(self, self.held_batches.next_deadline)
 
-    def verify(self, lane: Lane, request: int, message: VerifyTransaction) -> None:
+    def verify_transaction(self, lane: Lane, request: int, message: VerifyTransaction) -> None:
         """Answer a leader's question about a transactional batch that this link has sent to it."""
         topic = self.cluster.image.topic_by_id(self.key[0])
         producer = (message.producer_id, message.producer_epoch)
-        for part in self.held_batches.unanswered():
+        for part in self.held_batches.in_flight_batches():
             meant = part.producer_id >= 0 and (part.producer_id, part.producer_epoch) == producer
             if meant and topic is not None and part.call.verification is not None:
-                part.call.verification.ask(message, lane, request, (topic.name, self.key[1]))
+                part.call.verification.verify_for_leader(message, lane, request, (topic.name, self.key[1]))
                 return
         lane.reply(request, Refused(code=errors.NotEnoughReplicasError.code, reason="the batch's request has ended"))
 
-    def _send_again(self, again: list[Held[Part]]) -> None:
+    def _resend_batches(self, again: list[Held[Part]]) -> None:
         """Send the held batches to the present leader, except those behind a refused batch of the same producer."""
         for held in again:
-            if not self._is_refused(held):
-                self._send(held)
+            if not self._fail_if_earlier_refused(held):
+                self._send_batch(held)
 
-    def _is_refused(self, held: Held[Part]) -> bool:
+    def _fail_if_earlier_refused(self, held: Held[Part]) -> bool:
         """Fail this batch if an earlier one of its producer was refused (``refusals``); whether it was."""
-        if not held.work.follows_refusal():
+        if not held.work.has_earlier_refused_batch():
             return False
-        self.held_batches.withdraw(held)
-        held.work.failed(errors.NotLeaderOrFollowerError("a batch before this one was refused: send that one first"))
+        self.held_batches.remove_batch(held)
+        held.work.on_append_failed(
+            errors.NotLeaderOrFollowerError("a batch before this one was refused: send that one first")
+        )
         return True
 
-    def _send(self, held: Held[Part]) -> None:
+    def _send_batch(self, held: Held[Part]) -> None:
         lane, epoch = self.lane, self.epoch
         if self._forward is not None:
             lane, epoch = self._forward.lane, self._forward.peer_epoch
         if lane is None:
-            return  # it closed while an earlier batch was sent, and ``disconnected`` has dealt with all of them
+            return  # it closed while an earlier batch was sent, and ``on_disconnected`` has dealt with all of them
         part = held.work
         call = part.call
         if held.acks and call.exchange.closed:
-            self.held_batches.withdraw(held)
-            part.failed(errors.NotLeaderOrFollowerError("the client went away before a leader served"))
+            self.held_batches.remove_batch(held)
+            part.on_append_failed(errors.NotLeaderOrFollowerError("the client went away before a leader served"))
             return
         from_zero = call.verification is not None and call.verification.from_zero
-        message = self._message(epoch, held.acks, call.timeout_ms, from_zero)
+        message = self._append_request(epoch, held.acks, call.timeout_ms, from_zero)
         # A leader on another host is watched by that host's Node.
         now, wait = self._time(), self._wait if self._forward is None else None
         if wait is not None:
             # With acks=all a late answer may be due to followers, so the leader is probed before it is suspected.
             if held.acks < 0 or not wait.count:
                 wait.probe = self._probe if held.acks < 0 else None
-            self.suspicion.asked(wait, now)
+            self.suspicion.on_request_sent(wait, now)
         timeout_s, records = call.timeout_ms / 1000 + SLACK_S, part.batch.records
         appending = _Appending(now + timeout_s, self, held, lane, wait)
-        if not (isinstance(records, bytes) and lane.call_at_once(appending, message, records, now)):
+        if not (isinstance(records, bytes) and lane.try_call_bundled(appending, message, records, now)):
             # The lane sends from the request's frame, which must last until then even if the client disconnects.
             call.frame.retain()
-            lane.call(message, (records,), on_reply=appending.replied, timeout_s=timeout_s, on_sent=call.frame.release)
+            lane.call(
+                message, (records,), on_reply=appending.on_response, timeout_s=timeout_s, on_sent=call.frame.release
+            )
 
-    def _message(self, epoch: int, acks: int, timeout_ms: int, from_zero: bool) -> Append:
+    def _append_request(self, epoch: int, acks: int, timeout_ms: int, from_zero: bool) -> Append:
         if self._append is None or self._appends_with != (epoch, acks, timeout_ms, from_zero):
-            self._append = _append(epoch, acks, timeout_ms, from_zero)
+            self._append = _cached_append_request(epoch, acks, timeout_ms, from_zero)
             self._appends_with = (epoch, acks, timeout_ms, from_zero)
         return self._append
 
-    def on_append(self, held: Held[Part], lane: Lane, reply: Message | LaneError) -> None:
+    def on_append_response(self, held: Held[Part], lane: Lane, reply: Message | LaneError) -> None:
         """Take the answer to a batch that was sent on this lane, or the lane's error."""
         current = self.lane if self.lane is not None or self._forward is None else self._forward.lane
         if lane is not current or type(reply) is LaneClosed:
             return  # the method that dealt with the lane's end has held or failed all its batches, in order
         if type(reply) is RefusedError and reply.code == errors.NotLeaderOrFollowerError.code:
-            if not self.held_batches.not_leader(held, self.cluster.now_ms()):
-                held.work.failed(errors.NotLeaderOrFollowerError(reply.reason))
-            self._timers.holds(self, held.until_ms)
+            if not self.held_batches.on_not_leader(held, self.cluster.now_ms()):
+                held.work.on_append_failed(errors.NotLeaderOrFollowerError(reply.reason))
+            self._timers.schedule_batch_expiry(self, held.until_ms)
             return
-        if self.held_batches.answered(held):
+        if self.held_batches.on_response(held):
             part = held.work
             # The bytes of a request go with its connection.
-            kept = self.source.keeps_tail and lane is self.lane and not part.call.exchange.closed
+            kept = self.source.caches_tail and lane is self.lane and not part.call.exchange.closed
             if kept and type(reply) is Appended and not reply.differs:
-                self.source.written(reply.base_offset, part.count, part.batch.records)
-            part.replied(reply)
+                self.source.on_batch_written(reply.base_offset, part.count, part.batch.records)
+            part.on_append_response(reply)
         if self._moving:
-            self._let_move()
+            self._allow_move_if_drained()
         if self.away:
             self._end_if_empty()
 
 
 @lru_cache(maxsize=64)
-def _append(epoch: int, acks: int, timeout_ms: int, from_zero: bool) -> Append:
+def _cached_append_request(epoch: int, acks: int, timeout_ms: int, from_zero: bool) -> Append:
     """One object for equal messages, so that a bundle has it once."""
     return Append(epoch=epoch, acks=acks, timeout_ms=timeout_ms, from_zero=from_zero)
 
@@ -347,10 +353,10 @@ class _Appending(Call):
         self._lane = lane
         self._wait = wait
 
-    def replied(self, reply: AnyMessage | LaneError) -> None:
+    def on_response(self, reply: AnyMessage | LaneError) -> None:
         if self._wait is not None:
-            self._link.suspicion.answered(self._wait)
-        self._link.on_append(self._held, self._lane, reply)
+            self._link.suspicion.on_response(self._wait)
+        self._link.on_append_response(self._held, self._lane, reply)
 
 
 def check_client_epoch(asked: int, epoch: int) -> errors.KafkaError | None:

@@ -9,11 +9,11 @@ from ...messages import FindOffset, OffsetFound
 from ...metadata.image import Topic
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import CLUSTER, DELETE, DESCRIBE, TOPIC
-from ..core.pace import paced
-from ..core.requests import Deadline, each
+from ..core.pace import iter_yielding
+from ..core.requests import Deadline, map_concurrently
 from ..port.connection import Exchange
 from .fetch import READ_COMMITTED
-from .leader_requests import ask_with_watermark, patience_within
+from .leader_requests import call_leader_await_watermark, watermark_wait_deadline
 from .links import check_client_epoch
 from .partitions import Partitions
 
@@ -35,19 +35,23 @@ async def list_offsets(
     cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: apis.ListOffsetsRequest
 ) -> apis.ListOffsetsResponse:
     """Handler of ListOffsets. With ``read_committed`` the log ends at its last stable offset."""
-    deadline = Deadline.of_request(request.timeout_ms or DEFAULT_MS)
+    deadline = Deadline.from_request_timeout(request.timeout_ms or DEFAULT_MS)
     version, began = exchange.header.api_version, cluster.loop.time()
     # A probe asks for the partition's health as it is now.
-    patience = Deadline(0.0) if request.replica_id == apis.PROBE_REPLICA_ID else patience_within(deadline)
+    patience = Deadline(0.0) if request.replica_id == apis.PROBE_REPLICA_ID else watermark_wait_deadline(deadline)
 
     def may_see_size(topic: Topic | None) -> bool:
         allows = exchange.connection.rights.allows
         return topic is not None and (allows(DELETE, TOPIC, topic.name) or allows(DESCRIBE, CLUSTER))
 
-    async def find(item: tuple[Topic | None, apis.ListOffsetsPartition]) -> apis.ListOffsetsPartitionResponse:
+    async def list_partition_offset(
+        item: tuple[Topic | None, apis.ListOffsetsPartition],
+    ) -> apis.ListOffsetsPartitionResponse:
         topic, asked = item
         try:
-            found = await _find(cluster, partitions, topic, asked, version, deadline, patience, began, request)
+            found = await _request_offset_from_leader(
+                cluster, partitions, topic, asked, version, deadline, patience, began, request
+            )
         except errors.KafkaError as error:
             code = error.code
             if code == errors.OffsetNotAvailableError.code and version < NOT_AVAILABLE_SINCE:
@@ -63,21 +67,21 @@ async def list_offsets(
 
     items = [
         (cluster.image.topic(topic.name), asked)
-        async for topic in paced(request.topics)
-        async for asked in paced(topic.partitions)
+        async for topic in iter_yielding(request.topics)
+        async for asked in iter_yielding(topic.partitions)
     ]
-    results = iter(await each(items, find))
+    results = iter(await map_concurrently(items, list_partition_offset))
     return apis.ListOffsetsResponse(
         topics=[
             apis.ListOffsetsTopicResponse(
-                name=topic.name, partitions=[next(results) async for _ in paced(topic.partitions)]
+                name=topic.name, partitions=[next(results) async for _ in iter_yielding(topic.partitions)]
             )
-            async for topic in paced(request.topics)
+            async for topic in iter_yielding(request.topics)
         ]
     )
 
 
-async def _find(
+async def _request_offset_from_leader(
     cluster: ClusterView,
     partitions: Partitions,
     topic: Topic | None,
@@ -93,7 +97,7 @@ async def _find(
     timestamp = asked.timestamp
     if timestamp < 0 and version < SPECIAL_SINCE.get(timestamp, 1 << 15):
         raise errors.UnsupportedVersionError(f"timestamp {timestamp} in version {version} of ListOffsets")
-    code = cluster.leader_code(topic.topic_id, asked.partition_index)
+    code = cluster.leader_error_code(topic.topic_id, asked.partition_index)
     if code:
         raise errors.for_code(code)(f"partition {topic.name}-{asked.partition_index}")
     # A snapshot may have replaced the image since ``topic`` was found.
@@ -106,12 +110,12 @@ async def _find(
         timestamp = RECORDS_END
     needed = -1
     if timestamp not in OLDEST:
-        if not await cluster.confirmation.confirm(min(deadline.left, CONFIRM_S), began=began):
+        if not await cluster.confirmation.confirm(min(deadline.remaining_s, CONFIRM_S), began=began):
             raise errors.OffsetNotAvailableError("this node cannot confirm that it still leads the partition")
         state = cluster.image.partition(topic.topic_id, asked.partition_index)
         needed = state.leader_epoch if state is not None else -1
 
-    def message(epoch: int) -> FindOffset:
+    def make_find_offset_request(epoch: int) -> FindOffset:
         if epoch < needed:
             raise errors.NotLeaderOrFollowerError("the partition's new leader is not ready yet")
         read_committed, probe = request.isolation_level == READ_COMMITTED, request.replica_id == apis.PROBE_REPLICA_ID
@@ -119,6 +123,6 @@ async def _find(
             epoch=epoch, timestamp=timestamp, read_committed=read_committed, probe=probe, trim_offset=asked.trim_offset
         )
 
-    return await ask_with_watermark(
-        partitions, topic.topic_id, asked.partition_index, message, OffsetFound, deadline, patience
+    return await call_leader_await_watermark(
+        partitions, topic.topic_id, asked.partition_index, make_find_offset_request, OffsetFound, deadline, patience
     )

@@ -40,10 +40,10 @@ class LoadedFetches:
     """Loads responses while less than ``limit`` bytes are loaded. The connections that wait take turns."""
 
     def __init__(self, cluster: ClusterView, cold: ColdReads) -> None:
-        self.limit: int = cluster.config.memory().loaded_fetches
+        self.limit: int = cluster.config.memory_budget().loaded_fetch_bytes
         self.bytes: int = 0
         # The most bytes of records in the next response, whatever the client asks for.
-        self.response_max: int = cluster.config.memory().fetch_response
+        self.response_max: int = cluster.config.memory_budget().fetch_response_bytes
         self._response_ceiling = self.response_max
         self._cluster = cluster
         self._cold = cold
@@ -55,14 +55,14 @@ class LoadedFetches:
         # By whether the readers are slow.
         self._waiting: dict[bool, dict[Connection, deque[_Waiting]]] = {False: {}, True: {}}
 
-    def load(
+    def load_then_send(
         self, exchange: Exchange, slices: Sequence[ByteRange], missing: Sequence[ByteRange], send: Callable[[], None]
     ) -> None:
         """Call ``send`` once the slices are in the page cache, which lacks those in ``missing``. ``release`` must
         follow."""
         slow = exchange.connection.reads_slowly
-        if self._has_room(slow):
-            self._start(exchange, missing, send)
+        if self._has_free_memory(slow):
+            self._start_load(exchange, missing, send)
             return
         # The other slices may be evicted during the wait.
         self._waiting[slow].setdefault(exchange.connection, deque()).append(_Waiting(exchange, slices, send))
@@ -79,10 +79,10 @@ class LoadedFetches:
         self._add_bytes(-size, was_slow)
         # Slow readers come first, or quick ones could keep them out for ever.
         for slow in True, False:
-            while self._waiting[slow] and self._has_room(slow):
-                self._start_next(self._waiting[slow])
+            while self._waiting[slow] and self._has_free_memory(slow):
+                self._start_next_load(self._waiting[slow])
 
-    def _has_room(self, slow: bool) -> bool:
+    def _has_free_memory(self, slow: bool) -> bool:
         return self.bytes < self.limit and not (slow and self._slow_bytes >= self.limit * SLOW_PART)
 
     def _add_bytes(self, size: int, slow: bool) -> None:
@@ -91,7 +91,7 @@ class LoadedFetches:
             self._slow_bytes += size
         self.response_max = min(max(int((self.limit - self.bytes) * FREE_PART), SHRUNK_MIN), self._response_ceiling)
 
-    def _start_next(self, waiting: dict[Connection, deque[_Waiting]]) -> None:
+    def _start_next_load(self, waiting: dict[Connection, deque[_Waiting]]) -> None:
         connection = next(iter(waiting))
         queue = waiting.pop(connection)
         exchange, slices, send = queue.popleft()
@@ -101,16 +101,16 @@ class LoadedFetches:
         if exchange.closed:
             send()
         else:
-            self._start(exchange, slices, send)
+            self._start_load(exchange, slices, send)
 
-    def _start(self, exchange: Exchange, slices: Sequence[ByteRange], send: Callable[[], None]) -> None:
+    def _start_load(self, exchange: Exchange, slices: Sequence[ByteRange], send: Callable[[], None]) -> None:
         size, slow = self._sizes[exchange] = sum(piece.size for piece in slices), exchange.connection.reads_slowly
         self._add_bytes(size, slow)
-        self._cold.load(slices, partial(self._loaded, exchange, send))
+        self._cold.load_into_page_cache(slices, partial(self._on_loaded, exchange, send))
 
-    def _loaded(self, exchange: Exchange, send: Callable[[], None]) -> None:
+    def _on_loaded(self, exchange: Exchange, send: Callable[[], None]) -> None:
         self._sending[exchange] = (
             self._cluster.loop.time(),
-            self._cluster.after(SEND_S, partial(self.release, exchange)),
+            self._cluster.call_later(SEND_S, partial(self.release, exchange)),
         )
         send()

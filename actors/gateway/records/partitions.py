@@ -17,7 +17,7 @@ from ...metadata.image import Key, Topic
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.loop.pacer import Line
 from ...storage.cold import ColdReads
-from ..core.requests import most_named
+from ..core.requests import max_items_per_request
 from ..port.turn_end import TurnEnd
 from ..transactions.routing import Transactions
 from .fetch_gaps import FetchGaps
@@ -68,7 +68,7 @@ class Partitions:
         self._deleted: dict[str, list[str]] = {}
         self._ending = Line(system.pacer, loop)
         self.parked_fetches: Deadlines[WaitingFetch] = Deadlines(lambda fetch: fetch.deadline_ms)
-        self.sessions: Sessions = Sessions(system.chance.randrange, largest=most_named(cluster.config))
+        self.sessions: Sessions = Sessions(system.chance.randrange, largest=max_items_per_request(cluster.config))
         self.timers: Timers = Timers(cluster, self.parked_fetches)
         # By topic id.
         self.traffic: dict[str, Counters] = defaultdict(Counters)
@@ -81,42 +81,42 @@ class Partitions:
         self._by_name: dict[str, Route] = {}
         self._routes_version = -1
 
-    def follow(self, touched: Collection[Key], deleted: Collection[Topic]) -> None:
+    def on_metadata_changed(self, touched: Collection[Key], deleted: Collection[Topic]) -> None:
         """Adapt the links to the image, in which these partitions have changed and these topics are gone."""
         for topic in deleted:
             self.traffic.pop(topic.topic_id, None)
             self.outcomes.producers.forget_topic(topic.topic_id)
             self._deleted.setdefault(topic.name, []).append(topic.topic_id)
-        self.follower_reads.follow(touched)
+        self.follower_reads.on_partitions_changed(touched)
         for key in touched:
             link = self.links.get(key)
             if link is not None:
-                self._settle(link)
+                self._sync_link_with_metadata(link)
         for topic in deleted:
-            self._ending.add(self._end_links(topic))
+            self._ending.add(self._close_deleted_topic_links(topic))
 
-    def changed(self, keys: Collection[Key]) -> None:
+    def notify_changed(self, keys: Collection[Key]) -> None:
         """These partitions have changed in the image, or their leaders' processes have: tell the cluster's view."""
         for key in keys:
             link = self.links.get(key)
             self.cluster.set_offline(key, link is not None and link.offline is not None)
-        self.cluster.changed(keys)
+        self.cluster.notify_changed(keys)
 
-    def link(self, topic: Topic, partition: int) -> Link:
+    def get_or_create_link(self, topic: Topic, partition: int) -> Link:
         """The link of a partition in the image, created when it is first needed."""
         key = (topic.topic_id, partition)
         found = self.links.get(key)
         if found is None:
             # The open files of an earlier topic of this name must not be taken for the new topic's.
             for deleted in self._deleted.get(topic.name, ()):
-                self._end_link((deleted, partition))
+                self._close_link((deleted, partition))
             if key in self.links:
                 return self.links[key]
             view = LogView(f"{self.cluster.data_dir}/{topic.name}-{partition}", descriptors=self.sources.descriptors)
-            found = self.links[key] = Link(key, view, self.sources, self.timers, self._forget)
+            found = self.links[key] = Link(key, view, self.sources, self.timers, self._remove_link)
         return found
 
-    def route(self, name: str, by_id: bool) -> Route | None:
+    def topic_route(self, name: str, by_id: bool) -> Route | None:
         """The route of the topic with this id or name; None without such a topic. It holds until the next ``await``."""
         image = self.cluster.image
         if image.version != self._routes_version:
@@ -127,24 +127,24 @@ class Partitions:
             route = routes[name] = Route(topic, self.traffic[topic.topic_id])
         return route
 
-    def renewed(self, route: Route | None) -> Route | None:
+    def refresh_route(self, route: Route | None) -> Route | None:
         """The same topic's route after an ``await``. That of a deleted topic leads to no link."""
         if route is None:
             return None
-        return self.route(route.topic.topic_id, True) or Route(route.topic, route.traffic)
+        return self.topic_route(route.topic.topic_id, True) or Route(route.topic, route.traffic)
 
-    def led(self, route: Route, partition: int) -> Link | None:
-        """The link of a partition that this host leads by the image; None if ``leader_code`` has an error for it."""
+    def link_if_leader(self, route: Route, partition: int) -> Link | None:
+        """The link of a partition that this host leads by the image; None if ``leader_error_code`` has an error for it."""
         link = route.led.get(partition)
         if link is None:
             state = self.cluster.image.partition(route.topic.topic_id, partition)
             if state is None or state.leader != self.cluster.node:
                 return None
-            link = route.led[partition] = self.link(route.topic, partition)
+            link = route.led[partition] = self.get_or_create_link(route.topic, partition)
             link.led_epoch = state.leader_epoch
         return link
 
-    async def ask_partition(
+    async def call_partition_leader(
         self,
         topic_id: str,
         partition: int,
@@ -159,18 +159,20 @@ class Partitions:
         """
         deadline = self.cluster.loop.time() + timeout_s
 
-        def lacks() -> Key | None:
+        def partition_awaiting_lane() -> Key | None:
             topic = self.cluster.image.topic_by_id(topic_id)
-            if topic is None or self.cluster.leader_code(topic_id, partition):
+            if topic is None or self.cluster.leader_error_code(topic_id, partition):
                 return None
-            link = self.link(topic, partition)
-            link.need()
+            link = self.get_or_create_link(topic, partition)
+            link.ensure_connecting()
             return None if link.lane is not None or link.offline is not None else link.key
 
         while True:
-            if not await self.cluster.waiters.wait(lacks, max(0.0, deadline - self.cluster.loop.time())):
+            if not await self.cluster.waiters.wait(
+                partition_awaiting_lane, max(0.0, deadline - self.cluster.loop.time())
+            ):
                 raise RequestTimedOutError("the partition's leader does not serve yet")
-            code = self.cluster.leader_code(topic_id, partition)
+            code = self.cluster.leader_error_code(topic_id, partition)
             if code:
                 raise for_code(code)(f"partition {partition} of topic {topic_id}")
             link = self.links.get((topic_id, partition))
@@ -183,46 +185,46 @@ class Partitions:
             return await self.cluster.suspicion.request(link.lane, message, timeout_s=left)
         return await link.lane.request(message, payload, timeout_s=left)
 
-    def partition_offline(self, topic_id: str, partition: int, cause: str, code: int) -> None:
+    def on_partition_offline(self, topic_id: str, partition: int, cause: str, code: int) -> None:
         """Node has given this partition up; ``cause`` says why."""
         topic = self.cluster.image.topic_by_id(topic_id)
         if topic is None or partition not in topic.partitions:
             return
         error = for_code(code or KafkaStorageError.code)
-        self.link(topic, partition).give_up(error(cause))
-        self.changed([(topic_id, partition)])
+        self.get_or_create_link(topic, partition).mark_offline(error(cause))
+        self.notify_changed([(topic_id, partition)])
 
-    def _settle(self, link: Link, looks: int = DEPOSED_LOOKS) -> None:
+    def _sync_link_with_metadata(self, link: Link, looks: int = DEPOSED_LOOKS) -> None:
         """Adapt a link to the image, which has a new state of its partition."""
         partition = self.cluster.image.partition(*link.key)
         if partition is None or self.links.get(link.key) is not link:
             return
         if partition.leader == self.cluster.node:
-            link.come_back()
-        elif looks and any(part.producer_id < 0 for part in link.held_batches.unanswered()):
-            self.cluster.after(DEPOSED_LOOK_S, self._settle, link, looks - 1)
+            link.on_leadership_regained()
+        elif looks and any(part.producer_id < 0 for part in link.held_batches.in_flight_batches()):
+            self.cluster.call_later(DEPOSED_LOOK_S, self._sync_link_with_metadata, link, looks - 1)
         else:
-            link.leave(partition)
+            link.on_leadership_lost(partition)
 
-    def _end_links(self, deleted: Topic) -> Steps[None]:
+    def _close_deleted_topic_links(self, deleted: Topic) -> Steps[None]:
         for partition in deleted.partitions:
-            self._end_link((deleted.topic_id, partition))
-            self.changed([(deleted.topic_id, partition)])
+            self._close_link((deleted.topic_id, partition))
+            self.notify_changed([(deleted.topic_id, partition)])
             yield None
         self._deleted[deleted.name].remove(deleted.topic_id)
         if not self._deleted[deleted.name]:
             del self._deleted[deleted.name]
 
-    def _end_link(self, key: Key) -> None:
+    def _close_link(self, key: Key) -> None:
         link = self.links.pop(key, None)
         if link is not None:
             self._routes_version = -1
             # The answers start further requests, which may make the link of a new topic of this name.
             link.source.close_files()
-            link.give_up(NotLeaderOrFollowerError("the partition is gone"))
+            link.mark_offline(NotLeaderOrFollowerError("the partition is gone"))
             link.source.close_files()
 
-    def _forget(self, link: Link) -> None:
+    def _remove_link(self, link: Link) -> None:
         """Remove this link and close its files."""
         if self.links.get(link.key) is link:
             del self.links[link.key]

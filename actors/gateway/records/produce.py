@@ -12,11 +12,11 @@ from collections.abc import Iterator
 
 from logeion.wire import errors
 from logeion.wire.apis import ProduceRequest
-from logeion.wire.batch import claims_transaction
+from logeion.wire.batch import looks_transactional
 from logeion.wire.quick_produce import IDS_SINCE, Produce, ProducedBatch, ProducedTopic
 
 from ...runtime.cluster.permissions import TOPIC, TRANSACTIONAL_ID, WRITE
-from ..core.pace import paced
+from ..core.pace import iter_yielding
 from ..core.requests import Deadline
 from ..port.connection import Exchange
 from .held_batches import Held
@@ -29,82 +29,90 @@ from .verification import Verification
 WINDOW, STUCK_S = 64, 0.1
 
 
-def produce(partitions: Partitions, exchange: Exchange, request: Produce | ProduceRequest) -> None:
+def handle_produce(partitions: Partitions, exchange: Exchange, request: Produce | ProduceRequest) -> None:
     """Handler of a small Produce, which the quick reader or the decoder has read."""
     if isinstance(request, Produce):
-        call = _begin(partitions, exchange, request)
+        call = _begin_produce_call(partitions, exchange, request)
         by_id = exchange.header.api_version >= IDS_SINCE
         for topic in request.responses:
             name = topic.topic_id if by_id else topic.name
-            route = partitions.route(name, by_id)
-            objection = _objection(call, name, route, by_id)
+            route = partitions.topic_route(name, by_id)
+            objection = _topic_error(call, name, route, by_id)
             for batch in topic.partition_responses:
-                _submit(partitions, call, name, route, objection, batch)
+                _submit_or_refuse_batch(partitions, call, name, route, objection, batch)
     else:
-        call = _begin(partitions, exchange, Produce(request.transactional_id, request.acks, request.timeout_ms))
-        for _ in _submit_decoded(partitions, call, request):
+        call = _begin_produce_call(
+            partitions, exchange, Produce(request.transactional_id, request.acks, request.timeout_ms)
+        )
+        for _ in _submit_decoded_batches(partitions, call, request):
             pass
-    call.part_done()
+    call.on_part_done()
 
 
-async def produce_in_steps(partitions: Partitions, exchange: Exchange, request: ProduceRequest) -> None:
+async def handle_large_produce(partitions: Partitions, exchange: Exchange, request: ProduceRequest) -> None:
     """Handler of a large Produce. Few batches are under way at once: other clients' batches queue behind them.
 
     A request that is too slow for its time-out sends more batches at once.
     """
-    call = _begin(partitions, exchange, Produce(request.transactional_id, request.acks, request.timeout_ms))
+    call = _begin_produce_call(
+        partitions, exchange, Produce(request.transactional_id, request.acks, request.timeout_ms)
+    )
     progress = call.progress = asyncio.Event()
     loop = call.cluster.loop
     window, due = WINDOW, loop.time()
     try:
-        steps = sum([1 + len(topic.partition_data) async for topic in paced(request.topic_data)])
-        step_s = Deadline.of_request(request.timeout_ms).share(steps)
-        async for _ in paced(_submit_decoded(partitions, call, request)):
+        steps = sum([1 + len(topic.partition_data) async for topic in iter_yielding(request.topic_data)])
+        step_s = Deadline.from_request_timeout(request.timeout_ms).seconds_per_item(steps)
+        async for _ in iter_yielding(_submit_decoded_batches(partitions, call, request)):
             due += step_s
             if call.remaining > window and loop.time() < due:
                 progress.clear()
-                timer = call.cluster.after(STUCK_S, progress.set)
+                timer = call.cluster.call_later(STUCK_S, progress.set)
                 await progress.wait()
                 timer.cancel()
                 if call.remaining > window:
                     window += WINDOW
     finally:
-        call.part_done()
+        call.on_part_done()
 
 
-def _submit_decoded(partitions: Partitions, call: ProduceCall, request: ProduceRequest) -> Iterator[None]:
+def _submit_decoded_batches(partitions: Partitions, call: ProduceCall, request: ProduceRequest) -> Iterator[None]:
     """Submit each batch of a request that the decoder has read. Yields before each topic and each batch."""
     by_id = call.exchange.header.api_version >= IDS_SINCE
     for asked in request.topic_data:
         yield
         name = asked.topic_id if by_id else asked.name
-        route = partitions.route(name, by_id)
-        objection = _objection(call, name, route, by_id)
+        route = partitions.topic_route(name, by_id)
+        objection = _topic_error(call, name, route, by_id)
         call.produce.responses.append(topic := ProducedTopic(asked.name, asked.topic_id))
         for data in asked.partition_data:
             yield
             topic.partition_responses.append(batch := ProducedBatch(data.index, data.records or b""))
-            _submit(partitions, call, name, partitions.renewed(route), objection, batch)
+            _submit_or_refuse_batch(partitions, call, name, partitions.refresh_route(route), objection, batch)
 
 
-def _begin(partitions: Partitions, exchange: Exchange, request: Produce) -> ProduceCall:
+def _begin_produce_call(partitions: Partitions, exchange: Exchange, request: Produce) -> ProduceCall:
     call = ProduceCall(partitions.outcomes, exchange, request, partitions.failover_wait_ms)
     if (transactional_id := request.transactional_id) is not None:
         cluster, version = call.cluster, exchange.header.api_version
         if transactional_id:
             call.verification = Verification(cluster.loop, partitions.transactions, transactional_id, version)
         if cluster.access is not None:
-            call.denial = cluster.access.denial(exchange.connection.rights, WRITE, TRANSACTIONAL_ID, transactional_id)
+            call.denial = cluster.access.authorization_error(
+                exchange.connection.rights, WRITE, TRANSACTIONAL_ID, transactional_id
+            )
     return call
 
 
-def _objection(call: ProduceCall, name: str, route: Route | None, by_id: bool) -> errors.KafkaError | None:
+def _topic_error(call: ProduceCall, name: str, route: Route | None, by_id: bool) -> errors.KafkaError | None:
     """The error for all batches of a topic; None if they may be appended."""
     if call.denial is not None:
         return call.denial
     access = call.cluster.access
     if access is not None and (route is not None or not by_id):
-        denial = access.denial(call.exchange.connection.rights, WRITE, TOPIC, name if route is None else route.name)
+        denial = access.authorization_error(
+            call.exchange.connection.rights, WRITE, TOPIC, name if route is None else route.name
+        )
         if denial is not None:
             return denial
     if not -1 <= call.acks <= 1:
@@ -120,7 +128,7 @@ def _objection(call: ProduceCall, name: str, route: Route | None, by_id: bool) -
     )
 
 
-def _submit(
+def _submit_or_refuse_batch(
     partitions: Partitions,
     call: ProduceCall,
     name: str,
@@ -132,28 +140,28 @@ def _submit(
     part = Part(call, name, None, None, batch) if route is None else Part(call, name, route.topic, route.traffic, batch)
     call.remaining += 1
     if error is None and route is not None:
-        error = _pass_on(partitions, route, part)
+        error = _send_to_partition_link(partitions, route, part)
     if error is not None:
-        part.failed(error)
+        part.on_append_failed(error)
 
 
-def _pass_on(partitions: Partitions, route: Route, part: Part) -> errors.KafkaError | None:
+def _send_to_partition_link(partitions: Partitions, route: Route, part: Part) -> errors.KafkaError | None:
     """Give this batch to its partition's link, or return the reason why not."""
     call, index = part.call, part.batch.index
-    link = partitions.led(route, index)
+    link = partitions.link_if_leader(route, index)
     if link is None:
-        code = call.cluster.leader_code(route.topic.topic_id, index)
+        code = call.cluster.leader_error_code(route.topic.topic_id, index)
         return errors.for_code(code)(f"partition {route.name}-{index}")
     if not part.size:
         return errors.InvalidRecordError("no record batch: a Produce carries exactly one for each partition")
     if part.producer_id >= 0:
         refusals = call.outcomes.refusals
-        if len(refusals) and refusals.behind(part.producer, part.sequence):
+        if len(refusals) and refusals.must_refuse(part.producer_key, part.sequence):
             return errors.NotLeaderOrFollowerError("a batch before this one was refused: send that one first")
-        if claims_transaction(part.batch.records):
+        if looks_transactional(part.batch.records):
             if call.verification is None:
                 return errors.TransactionalIdAuthorizationFailedError("a transactional batch needs a transactional id")
             if part.sequence == 0:
-                call.verification.expect((part.producer_id, part.producer_epoch), (route.name, index))
-    link.submit(Held(part, part.producer_id >= 0, call.acks, call.hold_ms))
+                call.verification.prefetch_verification((part.producer_id, part.producer_epoch), (route.name, index))
+    link.submit_batch(Held(part, part.producer_id >= 0, call.acks, call.hold_ms))
     return None

@@ -18,8 +18,8 @@ from ...messages import Appended, Message
 from ...metadata.image import Topic
 from ...rules.refused_batches import AGE_S, Producer, Refusals
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.brokers import tell_leader
-from ..core.lane_errors import PARTITION, as_kafka
+from ..core.brokers import add_leader_hint
+from ..core.lane_errors import PARTITION, to_kafka_error
 from ..core.requests import error_text
 from ..port.connection import Exchange
 from .recent_producers import RecentProducers
@@ -39,21 +39,21 @@ class Outcomes:
         self.producers: RecentProducers = RecentProducers()
         self._aging: asyncio.TimerHandle | None = None
 
-    def note_append(self, exchange: Exchange, topic_id: str, records: int, size: int) -> None:
+    def record_append(self, exchange: Exchange, topic_id: str, records: int, size: int) -> None:
         """Count an appended batch for the client that has sent this request."""
         connection, client_id = exchange.connection, exchange.header.client_id or ""
         now = self.cluster.loop.time()
-        self.producers.note_batch(topic_id, client_id, connection.principal, connection.peer[0], records, size, now)
+        self.producers.record_batch(topic_id, client_id, connection.principal, connection.peer[0], records, size, now)
 
-    def note_refusal(self, producer: Producer, sequence: int) -> None:
+    def record_refusal(self, producer: Producer, sequence: int) -> None:
         """Note a refused batch, so that later batches of its producer are refused too."""
-        self.refusals.note(producer, sequence)
+        self.refusals.record_refusal(producer, sequence)
         if self._aging is None:
-            self._aging = self.cluster.after(AGE_S, self._age)
+            self._aging = self.cluster.call_later(AGE_S, self._age_refusals)
 
-    def _age(self) -> None:
-        self.refusals.grow_older()
-        self._aging = self.cluster.after(AGE_S, self._age) if len(self.refusals) else None
+    def _age_refusals(self) -> None:
+        self.refusals.age_and_expire()
+        self._aging = self.cluster.call_later(AGE_S, self._age_refusals) if len(self.refusals) else None
 
     def close(self) -> None:
         """Cancel the timer."""
@@ -93,18 +93,20 @@ class Part:
         self.count: int = uint32_at(head, 57)
 
     @property
-    def producer(self) -> Producer:
+    def producer_key(self) -> Producer:
         """The batch's producer, as ``Refusals`` knows it."""
         return (self.name, self.batch.index), self.producer_id, self.producer_epoch
 
-    def follows_refusal(self) -> bool:
+    def has_earlier_refused_batch(self) -> bool:
         """Whether an earlier batch of the same producer was refused."""
-        return self.producer_id >= 0 and self.call.outcomes.refusals.before(self.producer, self.sequence)
+        return self.producer_id >= 0 and self.call.outcomes.refusals.has_earlier_refusal(
+            self.producer_key, self.sequence
+        )
 
-    def replied(self, reply: Message | LaneError) -> None:
+    def on_append_response(self, reply: Message | LaneError) -> None:
         """Take the leader's answer, or the error of the lane to it."""
         if not isinstance(reply, Appended):
-            self.failed(as_kafka(reply, PARTITION))
+            self.on_append_failed(to_kafka_error(reply, PARTITION))
             return
         batch, traffic = self.batch, self.traffic
         batch.base_offset = reply.base_offset
@@ -115,17 +117,17 @@ class Part:
             traffic.records_in += self.count
             traffic.bytes_in += self.size
         if self.topic is not None:
-            self.call.outcomes.note_append(self.call.exchange, self.topic.topic_id, self.count, self.size)
-        self.call.part_done()
+            self.call.outcomes.record_append(self.call.exchange, self.topic.topic_id, self.count, self.size)
+        self.call.on_part_done()
 
-    def failed(self, error: errors.KafkaError) -> None:
+    def on_append_failed(self, error: errors.KafkaError) -> None:
         """Answer an error: this batch is not in the log, or it is unknown whether it is.
 
         Later batches of the same producer are refused too (``refusals``).
         """
         call, batch = self.call, self.batch
         if self.producer_id >= 0 and error.retriable and call.acks != 0:
-            call.outcomes.note_refusal(self.producer, self.sequence)
+            call.outcomes.record_refusal(self.producer_key, self.sequence)
         if self.traffic is not None:
             self.traffic.produces += 1
             self.traffic.failed_produces += 1
@@ -138,8 +140,8 @@ class Part:
         batch.base_offset = -1
         if self.topic is not None and error.code == errors.NotLeaderOrFollowerError.code:
             partition = call.cluster.image.partition(self.topic.topic_id, batch.index)
-            tell_leader(call.cluster, call.exchange.connection.local, partition, batch, call.produce)
-        call.part_done()
+            add_leader_hint(call.cluster, call.exchange.connection.local, partition, batch, call.produce)
+        call.on_part_done()
 
 
 @mypyc_attr(acyclic=True)
@@ -170,18 +172,18 @@ class ProduceCall:
         # The error for all batches, if the client may not use the transactional id.
         self.denial: errors.KafkaError | None = None
 
-    def part_done(self) -> None:
+    def on_part_done(self) -> None:
         self.remaining -= 1
         if self.remaining:
             if self.progress is not None:
                 self.progress.set()
             return
         if self.acks != 0:
-            self.exchange.answer(self.produce)
+            self.exchange.send_response(self.produce)
             return
         codes = {batch.error_code for topic in self.produce.responses for batch in topic.partition_responses} - {0}
         self.frame.release()
-        self.exchange.drop()
+        self.exchange.finish_without_response()
         if codes:
             # With acks=0 there is no response: only a closed connection tells the client of the error, as in Kafka.
             names = ", ".join(errors.for_code(code).name for code in sorted(codes))

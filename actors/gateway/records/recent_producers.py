@@ -51,7 +51,7 @@ class RecentProducers:
         # By topic id: the newest batch of the producers that were dropped for lack of room.
         self._dropped_at: dict[str, float] = {}
 
-    def note_batch(
+    def record_batch(
         self, topic_id: str, client_id: str, principal: str, host: str, records: int, size: int, now: float
     ) -> None:
         """Count a batch that a leader has appended."""
@@ -60,7 +60,7 @@ class RecentProducers:
         producers = self._topics.get(topic_id)
         writes = None if producers is None else producers.get((client_id, principal, host))
         if writes is None and self.count >= KEPT_MAX:
-            self._make_room(now)
+            self._evict_producers(now)
         if writes is None or now - writes.last_at > RECENT_S:
             self.count += int(writes is None)
             writes = _Writes(now)
@@ -70,7 +70,7 @@ class RecentProducers:
         writes.records += records
         writes.size += size
 
-    def _make_room(self, now: float) -> None:
+    def _evict_producers(self, now: float) -> None:
         """Drop a quarter: expired producers first, then the oldest of the topics that have most.
 
         So ever new client ids in one topic do not displace the producers of other topics.

@@ -21,7 +21,7 @@ SLICE_ATTEMPTS = 3
 PADDING_MAX = 64
 
 
-def take_slice(
+def open_readable_slice(
     source: FetchSource, state: Advanced, offset: int, limit: int, committed: bool, passes: int = PADDING_MAX
 ) -> tuple[ByteRange | None, list[AbortedTransaction]]:
     """The readable batches from ``offset`` on; the caller releases them. Raises ``KafkaError``.
@@ -31,19 +31,19 @@ def take_slice(
     link, view = source.link, source.view
     try:
         if offset < state.local_start:
-            piece, aborted = _remote(source, state, offset, limit, committed)
+            piece, aborted = _remote_slice(source, state, offset, limit, committed)
         elif committed:
-            piece, aborted = _committed(view, state, offset, limit)
+            piece, aborted = _read_committed_slice(view, state, offset, limit)
         else:
-            piece, aborted = _uncommitted(view, state, offset, limit), []
+            piece, aborted = _slice_to_high_watermark(view, state, offset, limit), []
         if piece is not None and piece.first_offset > offset >= state.local_start:
-            _check_gap(source, piece, offset)
+            _check_offset_gap(source, piece, offset)
     except errors.OffsetOutOfRangeError:
         cluster = link.cluster
-        if not cluster.image.tier_id(link.key[0]) or cluster.leader_code(*link.key):
+        if not cluster.image.tier_id(link.key[0]) or cluster.leader_error_code(*link.key):
             raise
         # Local retention has just deleted the segment, and the state does not show that yet.
-        piece, aborted = _remote(source, state, offset, limit, committed)
+        piece, aborted = _remote_slice(source, state, offset, limit, committed)
         if piece is None:
             raise RemoteReadError(f"offset {offset} has just left the local disk") from None
     except errors.StorageError as error:
@@ -53,7 +53,7 @@ def take_slice(
         return piece, aborted
     # KafkaJS moves on only by records. It would fetch the same padding for ever.
     try:
-        later = take_slice(source, state, end, limit, committed, passes - 1)
+        later = open_readable_slice(source, state, end, limit, committed, passes - 1)
     except errors.KafkaError:
         piece.release()
         raise
@@ -82,53 +82,53 @@ def _padding_end(piece: ByteRange) -> int | None:
     return headers[-1].next_offset
 
 
-def _remote(
+def _remote_slice(
     source: FetchSource, state: Advanced, offset: int, size: int, committed: bool
 ) -> tuple[ByteRange | None, list[AbortedTransaction]]:
     end = state.last_stable if committed else state.high_watermark
-    found = source.remote(state.epoch).slice(offset, end, size, committed)
-    return (None, []) if found is None else (found.piece, _listed(found.aborted))
+    found = source.remote_view(state.epoch).read_slice(offset, end, size, committed)
+    return (None, []) if found is None else (found.piece, _to_aborted_transactions(found.aborted))
 
 
-def _listed(aborted: list[Ended]) -> list[AbortedTransaction]:
+def _to_aborted_transactions(aborted: list[Ended]) -> list[AbortedTransaction]:
     return [AbortedTransaction(producer_id=abort.producer_id, first_offset=abort.first_offset) for abort in aborted]
 
 
-def _uncommitted(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
+def _slice_to_high_watermark(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
     """The batches from ``offset`` up to the high watermark at most."""
     return view.slice(offset, size, end_segment=state.segment, end_position=state.position, log_start=state.log_start)
 
 
-def _stable(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
+def _slice_to_last_stable(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
     """The batches from ``offset`` up to the last stable offset at most."""
     if state.unstable_from < 0:
-        return _uncommitted(view, state, offset, size)
+        return _slice_to_high_watermark(view, state, offset, size)
     if offset >= state.unstable_from:
         return None
     return view.slice(offset, size, end_segment=state.stable_segment, end_position=state.stable_position)
 
 
-def _committed(
+def _read_committed_slice(
     view: LogView, state: Advanced, offset: int, size: int
 ) -> tuple[ByteRange | None, list[AbortedTransaction]]:
     """A stable slice, and the aborted transactions in it."""
     for _attempt in range(SLICE_ATTEMPTS):
-        piece, aborted = _stable(view, state, offset, size), None
+        piece, aborted = _slice_to_last_stable(view, state, offset, size), None
         if piece is None or state.last_abort < offset:
             return piece, []
         try:
-            aborted = view.aborted(
+            aborted = view.aborted_transactions(
                 piece, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment
             )
         finally:
             if aborted is None:
                 piece.release()
         if aborted is not None:
-            return piece, _listed(aborted)
+            return piece, _to_aborted_transactions(aborted)
     raise errors.KafkaStorageError(f"the segments of {view.directory} were replaced while they were read")
 
 
-def last_gap(view: LogView, state: Advanced, offset: int, committed: bool) -> bytes:
+def trailing_gap_batch(view: LogView, state: Advanced, offset: int, committed: bool) -> bytes:
     """An empty batch for a gap that no readable batch follows, as after ``log accept-loss``; else no bytes.
 
     Clients move on only by batches. Without this one they would not reach the partition's end before its next record.
@@ -144,7 +144,7 @@ def last_gap(view: LogView, state: Advanced, offset: int, committed: bool) -> by
     return build_batch([], base_offset=end - 1, last_offset=end - 1)
 
 
-def _check_gap(source: FetchSource, piece: ByteRange, offset: int) -> None:
+def _check_offset_gap(source: FetchSource, piece: ByteRange, offset: int) -> None:
     """Only compaction may let a consumer skip offsets. Raises ``StorageError``, and then releases the piece."""
     image = source.link.cluster.image
     topic = image.topic_by_id(source.link.key[0])

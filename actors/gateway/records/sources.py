@@ -14,15 +14,15 @@ from enum import Enum
 from typing import Final
 
 from logeion.log.reading.view import Descriptors, LogView
-from logeion.wire.batch import stamped_copy
+from logeion.wire.batch import copy_with_offset_and_epoch
 
 from ...lanes.lane import LaneError, LaneTimeout
 from ...messages import WATCH_NOTICES, Advanced, Message, Watch
 from ...runtime.cluster.cluster_view import ClusterView
-from ...storage.bell import BellReader, salt_of, slot_of, stamp_of
+from ...storage.bell import BellReader, partition_salt, partition_slot, state_stamp
 from ...storage.leader_state import StateReader
 from ...storage.remote_view import RemoteReads, RemoteView
-from ..core.open_files import file_shares
+from ..core.open_files import open_file_budget
 from .leader_lane import LeaderLane
 from .tails import BATCH_MAX, REFILL_MAX, Tail, Tails
 from .wait_lists import WaitList
@@ -59,10 +59,10 @@ class Sources:
 
     def __init__(self, cluster: ClusterView) -> None:
         self.cluster: ClusterView = cluster
-        shares = file_shares()
-        self.descriptors: Descriptors = Descriptors(cluster.system.files, limit=shares.logs, later=cluster.after)
+        shares = open_file_budget()
+        self.descriptors: Descriptors = Descriptors(cluster.system.files, limit=shares.logs, later=cluster.call_later)
         self.bell: BellReader = BellReader(cluster.system.files, cluster.data_dir / "run", cluster.system.chance)
-        self.tails: Tails = Tails(cluster.after, cluster.config.memory().tails)
+        self.tails: Tails = Tails(cluster.call_later, cluster.config.memory_budget().tail_cache_bytes)
         self.remote: RemoteReads = RemoteReads(cluster.system, cluster.data_dir / "run")
         self.only_gateway: bool = cluster.config.node.gateways <= 1
         # The live sources, by their slots of the bell.
@@ -71,19 +71,19 @@ class Sources:
         self.open_states: OrderedDict[FetchSource, None] = OrderedDict()
         self.open_states_max: int = shares.states
 
-    def listen(self) -> None:
+    def invalidate_stale_sources(self) -> None:
         """After this call, each source that is live has all that any client knew to be committed before it."""
         if self.live:
-            for slot in self.bell.rung(self.live):
+            for slot in self.bell.poll_changed_slots(self.live):
                 for source in list(self.live[slot]):
-                    if not source.has_rung_state():
-                        source.doubt()
+                    if not source.has_last_signalled_state():
+                        source.mark_stale()
 
-    def make_room_for_state(self, source: FetchSource) -> None:
+    def reserve_state_file_slot(self, source: FetchSource) -> None:
         """This source opens its leader's state file."""
         self.open_states[source] = None
         if len(self.open_states) > self.open_states_max:
-            next(iter(self.open_states)).close_state()
+            next(iter(self.open_states)).close_state_file()
 
 
 class FetchSource:
@@ -100,8 +100,8 @@ class FetchSource:
         self.waiters: WaitList = {}
         self._cluster = link.cluster
         self._all = sources
-        self._slot = slot_of(*link.key)
-        self._salt = salt_of(*link.key)
+        self._slot = partition_slot(*link.key)
+        self._salt = partition_salt(*link.key)
         # The state up to whose high watermark the tail was last filled from the segment.
         self._refilled: Advanced | None = None
         self._state_file = StateReader()
@@ -121,16 +121,16 @@ class FetchSource:
         self._notices = 0
 
     @property
-    def deferred(self) -> bool:
-        """Whether the last ``look`` has found that the leader defers its state file."""
+    def is_state_file_deferred(self) -> bool:
+        """Whether the last ``refresh_from_state_file`` has found that the leader defers its state file."""
         return self._file_status is _DEFERRED
 
     @property
-    def keeps_tail(self) -> bool:
-        """Whether ``written`` is to be called."""
+    def caches_tail(self) -> bool:
+        """Whether ``on_batch_written`` is to be called."""
         return self.subscription is not UNSUBSCRIBED and self._all.only_gateway
 
-    def remote(self, epoch: int) -> RemoteView:
+    def remote_view(self, epoch: int) -> RemoteView:
         """The records below the local start of the leader in this epoch."""
         if self._remote is None or self._remote.epoch != epoch:
             self._remote = RemoteView(self._all.remote, self.link.key, epoch, self.wake_all)
@@ -138,47 +138,47 @@ class FetchSource:
 
     # From the link --------------------------------------------------------------------------------------------------
 
-    def runs(self, epoch: int) -> None:
+    def on_leader_running(self, epoch: int) -> None:
         """Node says that a leader in this epoch runs here."""
         if epoch > self._named:
             self._named = epoch
             self._file_status, self._has_answered = FileStatus.UNREAD, False
-            self.doubt()
+            self.mark_stale()
 
-    def connected(self) -> None:
+    def on_connected(self) -> None:
         """The link has a new lane: ask for the leader's state. The waiters wake, and subscribe again."""
-        self.unsubscribed()
-        asking = self._take_asking()
+        self.on_unsubscribed()
+        asking = self._pop_state_callbacks()
 
         def on_state(answered: bool) -> None:
             for done in asking:
                 done(answered)
 
-        self.refresh(on_state)
+        self.request_leader_state(on_state)
 
-    def unsubscribed(self) -> None:
+    def on_unsubscribed(self) -> None:
         """The subscription has ended, or its lane has."""
         self.subscription = UNSUBSCRIBED
-        self.doubt()
+        self.mark_stale()
 
-    def unreachable(self) -> None:
+    def on_leader_unreachable(self) -> None:
         """Tell all who wait for the leader's state that it does not answer."""
-        for done in self._take_asking():
+        for done in self._pop_state_callbacks():
             done(False)
 
-    def written(self, base: int, count: int, batch: bytes | memoryview) -> None:
+    def on_batch_written(self, base: int, count: int, batch: bytes | memoryview) -> None:
         """The link's leader has written this batch of ``count`` records as it came, at this offset."""
         if len(batch) <= BATCH_MAX:
             epoch = self.link.epoch
-            self._all.tails.add(self.tail, epoch, base, base + count, stamped_copy(batch, base, epoch))
+            self._all.tails.add(self.tail, epoch, base, base + count, copy_with_offset_and_epoch(batch, base, epoch))
 
     def read_tail(self, state: Advanced, offset: int, end: int, limit: int) -> bytes:
         """The batches from ``offset`` up to ``end``; no bytes unless all are in memory, and fit the limit."""
         if not self._all.only_gateway and state is not self._refilled:
-            self._refill(state)
+            self._refill_tail_cache(state)
         return self.tail.read(state.epoch, offset, end, limit)
 
-    def _refill(self, state: Advanced) -> None:
+    def _refill_tail_cache(self, state: Advanced) -> None:
         """Read the batches between two high watermarks into the tail. Their positions are known, so one read does."""
         before, self._refilled = self._refilled, state
         if before is None or before.epoch != state.epoch or before.segment != state.segment:
@@ -186,27 +186,27 @@ class FetchSource:
         size = state.position - before.position
         if 0 < size <= REFILL_MAX:
             data = self.view.read(state.segment, before.position, size)
-            self._all.tails.add_read(self.tail, state.epoch, before.high_watermark, data)
+            self._all.tails.add_segment_bytes(self.tail, state.epoch, before.high_watermark, data)
 
     def close(self) -> None:
         """The gateway ends."""
-        self._take_asking()
+        self._pop_state_callbacks()
         self._state_file.close()
 
     def close_files(self) -> None:
         """Close the log's files: this source serves no more fetches for now."""
-        self.close_state()
+        self.close_state_file()
         self.view.close()
 
-    def close_state(self) -> None:
-        """Close the leader's state file until the next ``look``."""
+    def close_state_file(self) -> None:
+        """Close the leader's state file until the next ``refresh_from_state_file``."""
         self._all.open_states.pop(self, None)
         self._state_file.close()
         self._file_status = FileStatus.UNREAD
 
     # Asking the leader ----------------------------------------------------------------------------------------------
 
-    def refresh(self, done: Callable[[bool], object]) -> None:
+    def request_leader_state(self, done: Callable[[bool], object]) -> None:
         """Ask the leader for its present state; ``done`` is always called, at the latest after ``STATE_S``.
 
         The argument of ``done`` says whether the leader has answered; if not, ``state`` is no newer than before.
@@ -218,8 +218,8 @@ class FetchSource:
                 return
             self._asking.append(done)
             if self._late is None:
-                self._late = self._cluster.after(STATE_S, self.unreachable)
-            link.need()
+                self._late = self._cluster.call_later(STATE_S, self.on_leader_unreachable)
+            link.ensure_connecting()
             return
 
         def on_reply(reply: Message | LaneError) -> None:
@@ -227,13 +227,13 @@ class FetchSource:
                 if not self._has_answered:
                     # The leader may have begun the log anew in another directory since the file was opened.
                     self._file_status, self._has_answered = FileStatus.UNREAD, True
-                self.learn(reply)
+                self.update_state(reply)
             done(isinstance(reply, Advanced))
 
         question = Watch(epoch=link.epoch, offset=-1)
         self._cluster.suspicion.call(link.lane, question, on_reply=on_reply, timeout_s=STATE_S)
 
-    def _take_asking(self) -> list[Callable[[bool], object]]:
+    def _pop_state_callbacks(self) -> list[Callable[[bool], object]]:
         asking, self._asking = self._asking, []
         if self._late is not None:
             self._late.cancel()
@@ -242,7 +242,7 @@ class FetchSource:
 
     # The state file -------------------------------------------------------------------------------------------------
 
-    def look(self) -> bool:
+    def refresh_from_state_file(self) -> bool:
         """Bring ``state`` up to all that the leader has committed by now, from the leader's state file.
 
         False if the file cannot tell, and the leader must be asked. Only a live source wakes its waiters here.
@@ -250,39 +250,44 @@ class FetchSource:
         if self._file_status is FileStatus.UNREAD:
             if self.link.key not in self._cluster.leaders and self.link.lane is None:
                 return False
-            self._all.make_room_for_state(self)
+            self._all.reserve_state_file_slot(self)
             self._state_file.open(self._all.descriptors.files, self.view.directory)
             self._file_status = FileStatus.UNUSABLE
         try:
             if not self._state_file.unchanged():
-                self._read_file()
+                self._read_state_file()
         except OSError:
             return False
         active = self.subscription is Subscription.ACTIVE
         # No answer of a leader that defers its file can overtake a notice.
-        valid = self._file_status is FileStatus.VALID or (self.deferred and active)
-        if valid and active and self._all.bell.works and (self.state is self._notified or self.has_rung_state()):
+        valid = self._file_status is FileStatus.VALID or (self.is_state_file_deferred and active)
+        if (
+            valid
+            and active
+            and self._all.bell.works
+            and (self.state is self._notified or self.has_last_signalled_state())
+        ):
             self.live = True
             self._all.live.setdefault(self._slot, {})[self] = None
         return valid
 
-    def _read_file(self) -> None:
+    def _read_state_file(self) -> None:
         read, known = self._state_file.read(), self.state
         if read is None or read.epoch < self._named:
             self._file_status = FileStatus.UNUSABLE
             return
         self._file_status = _DEFERRED if self._state_file.deferred else FileStatus.VALID
-        if known is None or _newer(read, known):
+        if known is None or _is_newer_state(read, known):
             self.state = read
             if self.live:
                 # Sessions skip a live source, and the bell does not tell of a state that the source has.
-                self.doubt()
+                self.mark_stale()
             if known is None:
-                self._cluster.changed()
+                self._cluster.notify_changed()
 
     # The subscription -----------------------------------------------------------------------------------------------
 
-    def watch(self) -> None:
+    def ensure_subscribed(self) -> None:
         """Have the leader tell each new state, as soon as a leader serves. A subscription is renewed before its end."""
         if self.subscription is UNSUBSCRIBED or self._notices > WATCH_NOTICES // 2:
             self._subscribe()
@@ -291,7 +296,7 @@ class FetchSource:
         link = self.link
         lane = link.lane
         if lane is None:
-            link.need()
+            link.ensure_connecting()
             return
         self._notices = 0
         if self.subscription is UNSUBSCRIBED:
@@ -305,39 +310,39 @@ class FetchSource:
             if isinstance(reply, Advanced):
                 if self.subscription is Subscription.REQUESTED:
                     self.subscription = Subscription.ACTIVE
-                self.learn(reply)
+                self.update_state(reply)
             elif isinstance(reply, LaneTimeout):
-                self.unsubscribed()
+                self.on_unsubscribed()
             else:
                 self.subscription = UNSUBSCRIBED  # a leader that resigns; the next lane wakes the waiters
 
         watch = Watch(epoch=link.epoch, offset=-1, standing=True)
         lane.call(watch, on_reply=on_reply, timeout_s=SUBSCRIBE_S)
 
-    def notice(self, state: Advanced) -> None:
+    def on_state_notification(self, state: Advanced) -> None:
         """Take a state that the leader has sent unasked."""
         self._notices += 1
-        self.learn(state)
+        self.update_state(state)
 
-    def learn(self, state: Advanced) -> None:
+    def update_state(self, state: Advanced) -> None:
         """Take a state that the leader has sent, unless a newer one is known; then wake the waiters.
 
-        They are woken even if the state sent is the older one: ``look`` may have read the newer one, and wakes none.
+        They are woken even if the state sent is the older one: ``refresh_from_state_file`` may have read the newer one, and wakes none.
         """
         known = self.state
-        if known is None or not _newer(known, state):
+        if known is None or not _is_newer_state(known, state):
             self.state = self._notified = state
             if known is None:
-                self._cluster.changed()
+                self._cluster.notify_changed()
         if self.waiters:
             self.wake_all()
 
-    def has_rung_state(self) -> bool:
+    def has_last_signalled_state(self) -> bool:
         """Whether the last ring in this source's slot was for ``state``. Then the next state will be noticed too."""
         state = self.state
-        return state is not None and self._all.bell.shows(self._slot, stamp_of(self._salt, state))
+        return state is not None and self._all.bell.slot_has_stamp(self._slot, state_stamp(self._salt, state))
 
-    def doubt(self) -> None:
+    def mark_stale(self) -> None:
         """The state may be out of date: the next fetch reads the file."""
         if self.live:
             self.live = False
@@ -355,7 +360,7 @@ class FetchSource:
             waiter.wake(note)
 
 
-def _newer(state: Advanced, other: Advanced) -> bool:
+def _is_newer_state(state: Advanced, other: Advanced) -> bool:
     """Whether ``state`` is later than ``other``; False if they are equal."""
     if state.epoch != other.epoch:
         return state.epoch > other.epoch

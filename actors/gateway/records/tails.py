@@ -50,14 +50,14 @@ class Tail:
             size += len(batch)
         return b"".join(found) if size <= limit and size <= READ_MAX else b""
 
-    def drop(self, count: int) -> None:
+    def drop_oldest(self, count: int) -> None:
         """Forget the oldest batches."""
         del self.bases[:count], self.batches[:count]
         self.old = len(self.bases)
 
 
 class Tails:
-    """Keeps all tails of a gateway within ``limit`` bytes. ``later`` is ``Component.after``."""
+    """Keeps all tails of a gateway within ``limit`` bytes. ``later`` is ``Component.call_later``."""
 
     def __init__(self, later: Callable[[float, Callable[[], None]], object], limit: int) -> None:
         self._generation_bytes = limit // 2
@@ -69,7 +69,7 @@ class Tails:
     def add(self, tail: Tail, epoch: int, base: int, end: int, batch: bytes) -> None:
         """The leader of this epoch has written exactly these bytes, with the offsets from ``base`` to below ``end``."""
         if base != tail.end or epoch != tail.epoch:
-            tail.drop(len(tail.bases))
+            tail.drop_oldest(len(tail.bases))
             tail.epoch = epoch
         tail.end = end
         tail.bases.append(base)
@@ -77,11 +77,11 @@ class Tails:
         self._filled[tail] = None
         self._young_bytes += len(batch) + OVERHEAD
         if self._young_bytes >= self._generation_bytes:
-            self._age()
+            self._evict_old_batches()
         if not self._planned:
-            self._plan()
+            self._schedule_eviction()
 
-    def add_read(self, tail: Tail, epoch: int, base: int, data: bytes) -> None:
+    def add_segment_bytes(self, tail: Tail, epoch: int, base: int, data: bytes) -> None:
         """Add the batches of these bytes of a segment, from the offset ``base`` up to the first gap or damage."""
         at = 0
         while at < len(data):
@@ -95,17 +95,17 @@ class Tails:
             self.add(tail, epoch, base, end, data[at:following])
             at, base = following, end
 
-    def _age(self) -> None:
+    def _evict_old_batches(self) -> None:
         for tail in self._filled:
-            tail.drop(tail.old)
+            tail.drop_oldest(tail.old)
         self._filled = {tail: None for tail in self._filled if tail.bases}
         self._young_bytes = 0
 
-    def _plan(self) -> None:
+    def _schedule_eviction(self) -> None:
         self._planned = bool(self._filled)
         if self._planned:
-            self._later(GENERATION_S, self._due)
+            self._later(GENERATION_S, self._on_eviction_timer)
 
-    def _due(self) -> None:
-        self._age()
-        self._plan()
+    def _on_eviction_timer(self) -> None:
+        self._evict_old_batches()
+        self._schedule_eviction()

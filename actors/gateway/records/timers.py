@@ -13,8 +13,8 @@ from .wait_lists import WaitingFetch
 class Holder(Protocol):
     """A link that holds batches."""
 
-    def expire(self, now_ms: int) -> None:
-        """Fail the batches that are late, and call ``Timers.holds`` for the others."""
+    def expire_held_batches(self, now_ms: int) -> None:
+        """Fail the batches that are late, and call ``Timers.schedule_batch_expiry`` for the others."""
 
 
 class Timers:
@@ -23,10 +23,10 @@ class Timers:
     def __init__(self, cluster: ClusterView, parked_fetches: Deadlines[WaitingFetch]) -> None:
         self._cluster = cluster
         self._parked_fetches = parked_fetches
-        self._alarm = Alarm(cluster.loop, self._fire)
+        self._alarm = Alarm(cluster.loop, self._on_timer)
         self._holding: dict[Holder, None] = {}
 
-    def holds(self, link: Holder, deadline_ms: int) -> None:
+    def schedule_batch_expiry(self, link: Holder, deadline_ms: int) -> None:
         """This link holds a batch that expires at this time; 0 does nothing."""
         if deadline_ms:
             self._holding[link] = None
@@ -37,14 +37,14 @@ class Timers:
         # One millisecond later, so that rounding never wakes the gateway before the deadline.
         self._alarm.set(deadline_ms / 1000 + 0.001)
 
-    def _fire(self) -> None:
+    def _on_timer(self) -> None:
         now = self._cluster.now_ms()
-        for call in self._parked_fetches.due(now):
-            call.attempt(final=True)
+        for call in self._parked_fetches.pop_due(now):
+            call.try_complete(final=True)
         holding, self._holding = self._holding, {}
         for link in holding:
-            link.expire(now)
-        if (deadline_ms := self._parked_fetches.next) is not None:
+            link.expire_held_batches(now)
+        if (deadline_ms := self._parked_fetches.earliest) is not None:
             self.arm(deadline_ms)
 
     def close(self) -> None:

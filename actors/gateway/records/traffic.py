@@ -20,7 +20,7 @@ class Counters:
         self.fetches: int = 0
         self.failed_fetches: int = 0
 
-    def told(self) -> Traffic:
+    def snapshot(self) -> Traffic:
         """The counts, as Node is told them."""
         return Traffic(
             self.records_in,

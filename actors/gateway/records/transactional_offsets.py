@@ -7,17 +7,17 @@ import asyncio
 from logeion.wire import apis, errors
 
 from ... import messages as m
-from ...lanes.calls import setter
+from ...lanes.calls import future_result_setter
 from ...metadata.image import Key
 from ...rules.offsets_topic import OFFSETS_TOPIC
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import paced
+from ..core.pace import iter_yielding
 from ..core.requests import Deadline
 from ..groups.offsets import COMMIT_S, TIMEOUT_S, ValidOffsets
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from ..transactions.routing import Refusals, Transactions
-from .leader_requests import ask_partition
+from .leader_requests import call_partition_leader
 from .partitions import Partitions
 
 # The first versions that know TRANSACTION_ABORTABLE, and that add the offsets partition themselves (KIP-890).
@@ -36,28 +36,28 @@ async def txn_offset_commit(
     """Handler of TxnOffsetCommit: the valid offsets become pending together, each invalid one gets its error code."""
     header = exchange.header
     response, commit = apis.TxnOffsetCommitResponse(topics=[]), ValidOffsets(cluster, header.api_version)
-    async for asked in paced(request.topics):
+    async for asked in iter_yielding(request.topics):
         rows = [
             apis.TxnOffsetCommitResponsePartition(partition_index=partition.partition_index)
-            async for partition in paced(asked.partitions)
+            async for partition in iter_yielding(asked.partitions)
         ]
         response.topics.append(apis.TxnOffsetCommitResponseTopic(name=asked.name, partitions=rows))
         await commit.add(asked.name, apis.ZERO_UUID, asked.partitions, rows)
     try:
         if not request.group_id:
             raise errors.InvalidGroupIdError("the group id is empty")
-        if offsets := commit.checked(request.group_id):
-            answer = await _commit(
+        if offsets := commit.size_checked_offsets(request.group_id):
+            answer = await _commit_pending_offsets(
                 partitions, groups, transactions, request, offsets, add=header.api_version >= ADDS_SINCE
             )
-            commit.answer(answer.code, answer.codes)
+            commit.set_error_codes(answer.code, answer.codes)
     except errors.KafkaError as error:
         abortable = isinstance(error, errors.InvalidTxnStateError) and header.api_version == ABORTABLE_SINCE
-        commit.answer(errors.TransactionAbortableError.code if abortable else error.code)
+        commit.set_error_codes(errors.TransactionAbortableError.code if abortable else error.code)
     return response
 
 
-async def _commit(
+async def _commit_pending_offsets(
     partitions: Partitions,
     groups: Groups,
     transactions: Transactions,
@@ -75,10 +75,12 @@ async def _commit(
     producer_id, epoch = request.producer_id, request.producer_epoch
     for _ in range(ATTEMPTS):
         # First make sure that the group's offsets partition will get the transaction's marker.
-        home = await groups.home(request.group_id, deadline)
+        home = await groups.local_partition_for(request.group_id, deadline)
         place, enlisted_at = (OFFSETS_TOPIC, home[1]), await _high_watermark(partitions, groups, home, deadline)
         refused: asyncio.Future[Refusals] = asyncio.get_running_loop().create_future()
-        transactions.enlist_then(request.transactional_id, producer_id, epoch, [place], add=add, done=setter(refused))
+        transactions.add_or_verify_partitions(
+            request.transactional_id, producer_id, epoch, [place], add=add, done=future_result_setter(refused)
+        )
         if (error := (await refused).get(place)) is not None:
             raise errors.CoordinatorNotAvailableError(str(error)) if error.retriable else error
         message = m.CommitOffsets(
@@ -89,18 +91,18 @@ async def _commit(
             offsets=offsets,
             transaction=m.InTransaction(producer_id=producer_id, producer_epoch=epoch, enlisted_at=enlisted_at),
         )
-        answer = await groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
+        answer = await groups.call_coordinator(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
         if answer.code != errors.InvalidTxnStateError.code:
             return answer
     raise errors.CoordinatorNotAvailableError(f"{OFFSETS_TOPIC} refuses the offsets of an open transaction")
 
 
 async def _high_watermark(partitions: Partitions, groups: Groups, home: Key, deadline: Deadline) -> int:
-    source = partitions.link(await groups.topic(deadline), home[1]).source
-    if source.look() and source.state is not None:
+    source = partitions.get_or_create_link(await groups.get_or_create_topic(deadline), home[1]).source
+    if source.refresh_from_state_file() and source.state is not None:
         return source.state.high_watermark
     try:
-        state = await ask_partition(
+        state = await call_partition_leader(
             partitions, *home, lambda epoch: m.Watch(epoch=epoch, offset=-1), m.Advanced, deadline
         )
     except errors.KafkaError as error:

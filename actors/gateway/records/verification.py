@@ -56,47 +56,51 @@ class Verification:
         self._next: dict[Producer, _Round] = {}
         self._early: dict[tuple[Producer, NamedPartition], _Round] = {}
 
-    def expect(self, producer: Producer, partition: NamedPartition) -> None:
+    def prefetch_verification(self, producer: Producer, partition: NamedPartition) -> None:
         """The request has the first batch of a producer epoch for this partition, so the leader will ask."""
         if self._version >= ADDS_SINCE:
-            self._early[producer, partition] = self._join(producer, partition)
+            self._early[producer, partition] = self._add_to_next_round(producer, partition)
 
-    def ask(self, message: VerifyTransaction, lane: Lane, request: int, partition: NamedPartition) -> None:
+    def verify_for_leader(
+        self, message: VerifyTransaction, lane: Lane, request: int, partition: NamedPartition
+    ) -> None:
         """Answer a leader as soon as the coordinator has answered."""
         producer = (message.producer_id, message.producer_epoch)
         round_ = self._early.pop((producer, partition), None)
         if round_ is None or message.epoch_reused:
-            round_ = self._join(producer, partition)
+            round_ = self._add_to_next_round(producer, partition)
         round_.questions.append(_Question(lane, request, partition))
         round_.marked_by = max(round_.marked_by, message.marked_by)
         if round_.refused is not None:
-            self._answer(round_, round_.refused)
+            self._reply_to_leaders(round_, round_.refused)
 
-    def _join(self, producer: Producer, partition: NamedPartition) -> _Round:
+    def _add_to_next_round(self, producer: Producer, partition: NamedPartition) -> _Round:
         if producer not in self._next:
             self._next[producer] = _Round()
-            self._loop.call_soon(self._send, producer)
+            self._loop.call_soon(self._send_to_coordinator, producer)
         self._next[producer].partitions[partition] = None
         return self._next[producer]
 
-    def _send(self, producer: Producer) -> None:
+    def _send_to_coordinator(self, producer: Producer) -> None:
         round_ = self._next.pop(producer)
-        self._transactions.enlist_then(
+        self._transactions.add_or_verify_partitions(
             self._transactional_id,
             *producer,
             list(round_.partitions),
             add=self._version >= ADDS_SINCE,
             marked_by=round_.marked_by,
-            done=partial(self._answer, round_),
+            done=partial(self._reply_to_leaders, round_),
         )
 
-    def _answer(self, round_: _Round, refused: Mapping[NamedPartition, KafkaError]) -> None:
+    def _reply_to_leaders(self, round_: _Round, refused: Mapping[NamedPartition, KafkaError]) -> None:
         round_.refused, questions, round_.questions = refused, round_.questions, []
         for lane, request, partition in questions:
             error = refused.get(partition)
-            lane.reply(request, Done() if error is None else Refused(code=self._code(error), reason=str(error)))
+            lane.reply(
+                request, Done() if error is None else Refused(code=self._produce_error_code(error), reason=str(error))
+            )
 
-    def _code(self, error: KafkaError) -> int:
+    def _produce_error_code(self, error: KafkaError) -> int:
         if error.retriable:
             # Producers do not expect a coordinator's errors here. With this one they send the batch again.
             return NotEnoughReplicasError.code

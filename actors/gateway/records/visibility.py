@@ -73,7 +73,7 @@ IDLE: Final = Action.IDLE
 SHOWN: Final = Watermark.SHOWN
 
 
-def decide(
+def decide_fetch_action(
     state: Advanced | None, offset: int, epoch: int, freshness: Freshness, question: Question, leadership: Leadership
 ) -> tuple[Action, Watermark]:
     """The decision for a fetch at ``offset``. ``epoch`` is the leader epoch in the metadata."""

@@ -24,7 +24,7 @@ class WaitingFetch(Waiter):
     deadline_ms: int
 
     @abstractmethod
-    def attempt(self, *, final: bool = False) -> None:
+    def try_complete(self, *, final: bool = False) -> None:
         """Answer or wait again; ``final``: the deadline has come."""
 
 

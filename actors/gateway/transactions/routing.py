@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, TypeVar
 from logeion.wire import errors
 
 from ... import messages as m
-from ...lanes.calls import setter
+from ...lanes.calls import future_result_setter
 from ...lanes.lane import LaneClosed, LaneError, OnReply
 from ...metadata.features import EPOCH_PER_TRANSACTION, TRANSACTION_VERSION
 from ...rules.offsets_topic import partition_of
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
 from ...runtime.cluster.leader_lanes import LeaderLanes
 from ..core.coordinator_topic import CoordinatorTopic
-from ..core.lane_errors import COORDINATOR, as_kafka, checked
+from ..core.lane_errors import COORDINATOR, check_reply_type, to_kafka_error
 from ..core.requests import Deadline
 
 if TYPE_CHECKING:
@@ -66,33 +66,35 @@ class Transactions(CoordinatorTopic):
                 f"transactions are off: upgrade all nodes, then finalise {TRANSACTION_VERSION}={EPOCH_PER_TRANSACTION}"
             )
 
-    def check(self, transactional_id: str) -> None:
+    def check_transactional_id(self, transactional_id: str) -> None:
         """Raise unless a transaction can have this id."""
         if not 0 < len(transactional_id.encode()) <= ID_BYTES:
             raise errors.InvalidRequestError(f"a transactional id must have 1 to {ID_BYTES} bytes")
         self.check_enabled()
 
-    async def ask(self, transactional_id: str, message: m.Message, expected: type[Reply]) -> Reply:
+    async def call_coordinator(self, transactional_id: str, message: m.Message, expected: type[Reply]) -> Reply:
         """The answer of this id's coordinator, which must be on this node. Raises ``KafkaError``."""
-        self.check(transactional_id)
-        topic = self._cluster.image.topic(TRANSACTIONS_TOPIC) or await self.topic(Deadline(ANSWER_S))
-        return await self.ask_partition(partition_of(transactional_id, len(topic.partitions)), message, expected)
+        self.check_transactional_id(transactional_id)
+        topic = self._cluster.image.topic(TRANSACTIONS_TOPIC) or await self.get_or_create_topic(Deadline(ANSWER_S))
+        return await self.call_partition_coordinator(
+            partition_of(transactional_id, len(topic.partitions)), message, expected
+        )
 
-    async def ask_partition(self, partition: int, message: m.Message, expected: type[Reply]) -> Reply:
+    async def call_partition_coordinator(self, partition: int, message: m.Message, expected: type[Reply]) -> Reply:
         """The answer of this partition's coordinator, which must be on this node. Raises ``KafkaError``."""
         deadline = Deadline(ANSWER_S)
         while True:
-            self._led(await self.topic(deadline), partition)
+            self._require_local_leader(await self.get_or_create_topic(deadline), partition)
             answered: asyncio.Future[m.AnyMessage | LaneError] = self._cluster.loop.create_future()
-            self._call(partition, message, setter(answered), deadline.left)
+            self._send_to_coordinator(partition, message, future_result_setter(answered), deadline.remaining_s)
             reply = await answered
             if not isinstance(reply, LaneError):
-                return checked(reply, expected)
-            if not isinstance(reply, LaneClosed) or deadline.left < 2 * AGAIN_S:
-                raise as_kafka(reply, COORDINATOR)
+                return check_reply_type(reply, expected)
+            if not isinstance(reply, LaneClosed) or deadline.remaining_s < 2 * AGAIN_S:
+                raise to_kafka_error(reply, COORDINATOR)
             await asyncio.sleep(AGAIN_S)
 
-    def enlist_then(
+    def add_or_verify_partitions(
         self,
         transactional_id: str,
         producer_id: int,
@@ -109,7 +111,7 @@ class Transactions(CoordinatorTopic):
         """
         cluster = self._cluster
         try:
-            self.check(transactional_id)
+            self.check_transactional_id(transactional_id)
         except errors.KafkaError as error:
             cluster.loop.call_soon(done, dict.fromkeys(partitions, error))
             return
@@ -123,18 +125,18 @@ class Transactions(CoordinatorTopic):
             applied=cluster.applied,
             marked_by=marked_by,
         )
-        self._enlist(message, done, cluster.loop.time() + ANSWER_S)
+        self._send_add_partitions(message, done, cluster.loop.time() + ANSWER_S)
 
-    def _enlist(self, message: m.Enlist, done: Callable[[Refusals], None], until: float) -> None:
+    def _send_add_partitions(self, message: m.Enlist, done: Callable[[Refusals], None], until: float) -> None:
         loop = self._cluster.loop
 
         def on_reply(reply: m.AnyMessage | LaneError) -> None:
             if isinstance(reply, m.Enlisted):
-                done({partition: _not_added(partition) for partition in reply.missing})
+                done({partition: _not_in_transaction_error(partition) for partition in reply.missing})
                 return
-            error = as_kafka(reply, COORDINATOR)
+            error = to_kafka_error(reply, COORDINATOR)
             if error.retriable and until - loop.time() > 2 * AGAIN_S:
-                self._cluster.after(AGAIN_S, self._enlist, message, done, until)
+                self._cluster.call_later(AGAIN_S, self._send_add_partitions, message, done, until)
                 return
             if isinstance(error, errors.ProducerFencedError):
                 error = errors.InvalidProducerEpochError(str(error))
@@ -142,9 +144,9 @@ class Transactions(CoordinatorTopic):
 
         topic = self._cluster.image.topic(TRANSACTIONS_TOPIC)
         partition = partition_of(message.transactional_id, len(topic.partitions)) if topic is not None else 0
-        self._call(partition, message, on_reply, max(AGAIN_S, until - loop.time()))
+        self._send_to_coordinator(partition, message, on_reply, max(AGAIN_S, until - loop.time()))
 
-    def _call(self, partition: int, message: m.Message, on_reply: OnReply, timeout_s: float) -> None:
+    def _send_to_coordinator(self, partition: int, message: m.Message, on_reply: OnReply, timeout_s: float) -> None:
         image = self._cluster.image
         topic = image.topic(TRANSACTIONS_TOPIC)
         if topic is None:
@@ -154,5 +156,5 @@ class Transactions(CoordinatorTopic):
             self.lanes.call(image, topic.partitions[partition], message, on_reply, timeout_s)
 
 
-def _not_added(partition: m.NamedPartition) -> errors.KafkaError:
+def _not_in_transaction_error(partition: m.NamedPartition) -> errors.KafkaError:
     return errors.InvalidTxnStateError("{}-{} was not added to the transaction".format(*partition))

@@ -9,11 +9,11 @@ from ...metadata.features import EPOCH_PER_TRANSACTION
 from ...rules.offsets_topic import partition_of
 from ...rules.transactions_topic import LAST_EPOCH, TRANSACTIONS_TOPIC
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import paced
-from ..core.requests import Deadline, each
+from ..core.pace import iter_yielding
+from ..core.requests import Deadline, map_concurrently
 from ..groups.routing import Groups
 from ..port.connection import Exchange
-from .producer_ids import ProducerIds, code_for
+from .producer_ids import ProducerIds, compatible_error_code
 from .routing import ANSWER_S, Transactions
 
 # The first version of these three APIs that knows PRODUCER_FENCED.
@@ -29,59 +29,62 @@ async def add_partitions_to_txn(
 ) -> apis.AddPartitionsToTxnResponse:
     """Handler of AddPartitionsToTxn: a transaction gets all of the partitions or none."""
 
-    async def add(asked: apis.AddPartitionsToTxnTransaction) -> apis.AddPartitionsToTxnResult:
-        codes = await _add(cluster, transactions, asked, exchange.header.api_version)
+    async def add_to_transaction(asked: apis.AddPartitionsToTxnTransaction) -> apis.AddPartitionsToTxnResult:
+        codes = await _validate_and_add_partitions(cluster, transactions, asked, exchange.header.api_version)
         results = [
             apis.AddPartitionsToTxnTopicResult(
                 name=topic.name,
                 results_by_partition=[
                     apis.AddPartitionsToTxnPartitionResult(partition, codes.get((topic.name, partition), 0))
-                    async for partition in paced(topic.partitions)
+                    async for partition in iter_yielding(topic.partitions)
                 ],
             )
-            async for topic in paced(asked.topics)
+            async for topic in iter_yielding(asked.topics)
         ]
         return apis.AddPartitionsToTxnResult(transactional_id=asked.transactional_id, topic_results=results)
 
     if exchange.header.api_version >= SEVERAL_SINCE:
-        return apis.AddPartitionsToTxnResponse(results_by_transaction=await each(request.transactions, add))
+        return apis.AddPartitionsToTxnResponse(
+            results_by_transaction=await map_concurrently(request.transactions, add_to_transaction)
+        )
     only = apis.AddPartitionsToTxnTransaction(
         transactional_id=request.v3_and_below_transactional_id,
         producer_id=request.v3_and_below_producer_id,
         producer_epoch=request.v3_and_below_producer_epoch,
         topics=request.v3_and_below_topics,
     )
-    return apis.AddPartitionsToTxnResponse(results_by_topic_v3_and_below=(await add(only)).topic_results)
+    return apis.AddPartitionsToTxnResponse(results_by_topic_v3_and_below=(await add_to_transaction(only)).topic_results)
 
 
-async def _add(
+async def _validate_and_add_partitions(
     cluster: ClusterView, transactions: Transactions, asked: apis.AddPartitionsToTxnTransaction, version: int
 ) -> dict[m.NamedPartition, int]:
     """The error codes of the partitions that have one."""
     codes = {
-        (topic.name, partition): _objection(cluster, topic.name, partition)
-        async for topic in paced(asked.topics)
-        async for partition in paced(topic.partitions)
+        (topic.name, partition): _partition_error_code(cluster, topic.name, partition)
+        async for topic in iter_yielding(asked.topics)
+        async for partition in iter_yielding(topic.partitions)
     }
     if any(codes.values()):
         return {
-            partition: code or errors.OperationNotAttemptedError.code async for partition, code in paced(codes.items())
+            partition: code or errors.OperationNotAttemptedError.code
+            async for partition, code in iter_yielding(codes.items())
         }
     try:
-        enlisted = await _enlist(cluster, transactions, asked, list(codes), add=not asked.verify_only)
+        enlisted = await _request_add_partitions(cluster, transactions, asked, list(codes), add=not asked.verify_only)
     except errors.KafkaError as error:
-        return dict.fromkeys(codes, code_for(error, knows_fenced=version >= FENCED_SINCE))
+        return dict.fromkeys(codes, compatible_error_code(error, knows_fenced=version >= FENCED_SINCE))
     return dict.fromkeys(enlisted.missing, errors.TransactionAbortableError.code)
 
 
-def _objection(cluster: ClusterView, name: str, partition: int) -> int:
+def _partition_error_code(cluster: ClusterView, name: str, partition: int) -> int:
     topic = cluster.image.topic(name)
     if topic is None or partition not in topic.partitions:
         return errors.UnknownTopicOrPartitionError.code
     return errors.InvalidTopicError.code if name == TRANSACTIONS_TOPIC else 0
 
 
-async def _enlist(
+async def _request_add_partitions(
     cluster: ClusterView,
     transactions: Transactions,
     asked: apis.AddPartitionsToTxnTransaction | apis.AddOffsetsToTxnRequest,
@@ -97,7 +100,7 @@ async def _enlist(
         add=add,
         applied=cluster.applied,
     )
-    return await transactions.ask(asked.transactional_id, message, m.Enlisted)
+    return await transactions.call_coordinator(asked.transactional_id, message, m.Enlisted)
 
 
 async def add_offsets_to_txn(
@@ -109,8 +112,8 @@ async def add_offsets_to_txn(
 ) -> apis.AddOffsetsToTxnResponse:
     """Handler of AddOffsetsToTxn: the transaction gets the group's partition of ``__consumer_offsets``."""
     try:
-        topic = await groups.topic(Deadline(ANSWER_S))
-        await _enlist(
+        topic = await groups.get_or_create_topic(Deadline(ANSWER_S))
+        await _request_add_partitions(
             cluster,
             transactions,
             request,
@@ -119,7 +122,7 @@ async def add_offsets_to_txn(
         )
     except errors.KafkaError as error:
         return apis.AddOffsetsToTxnResponse(
-            error_code=code_for(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE)
+            error_code=compatible_error_code(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE)
         )
     return apis.AddOffsetsToTxnResponse()
 
@@ -136,9 +139,11 @@ async def end_txn(
             producer_epoch=request.producer_epoch,
             commit=request.committed,
             transaction_version=EPOCH_PER_TRANSACTION if bumps else 0,
-            spare_id=await producer_ids.take() if bumps and request.producer_epoch == LAST_EPOCH else -1,
+            spare_id=await producer_ids.next_producer_id() if bumps and request.producer_epoch == LAST_EPOCH else -1,
         )
-        granted = await transactions.ask(request.transactional_id, message, m.ProducerGranted)
+        granted = await transactions.call_coordinator(request.transactional_id, message, m.ProducerGranted)
     except errors.KafkaError as error:
-        return apis.EndTxnResponse(error_code=code_for(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE))
+        return apis.EndTxnResponse(
+            error_code=compatible_error_code(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE)
+        )
     return apis.EndTxnResponse(producer_id=granted.producer_id, producer_epoch=granted.producer_epoch)

@@ -50,63 +50,65 @@ def _matches(query: Listing, *names: str | None) -> bool:
 
 async def users(kafka: Kafka, call: Call) -> object:
     """``/api/users``."""
-    query = call.query(Listing)
+    query = call.parse_query(Listing)
 
-    async def work(cluster: Cluster) -> object:
+    async def fetch_users(cluster: Cluster) -> object:
         return query.page([user for user in await Admin(cluster).users() if _matches(query, user.name)])
 
-    return await kafka.read(call, work)
+    return await kafka.run_query(call, fetch_users)
 
 
 async def acls(kafka: Kafka, call: Call) -> object:
     """``/api/acls``."""
-    query = call.query(Listing)
+    query = call.parse_query(Listing)
 
-    async def work(cluster: Cluster) -> object:
+    async def fetch_acls(cluster: Cluster) -> object:
         try:
             return query.page([acl for acl in await Admin(cluster).acls() if _matches(query, acl.principal, acl.name)])
         except SecurityDisabledError:
             return {"off": True}
 
-    return await kafka.read(call, work)
+    return await kafka.run_query(call, fetch_acls)
 
 
 async def quotas(kafka: Kafka, call: Call) -> object:
     """``/api/quotas``."""
-    query = call.query(Listing)
+    query = call.parse_query(Listing)
 
-    async def work(cluster: Cluster) -> object:
+    async def fetch_quotas(cluster: Cluster) -> object:
         found = await Admin(cluster).quotas()
         return query.page([quota for quota in found if _matches(query, quota.user, quota.client_id, quota.ip)])
 
-    return await kafka.read(call, work)
+    return await kafka.run_query(call, fetch_quotas)
 
 
 async def set_user(kafka: Kafka, call: Call) -> object:
     """``/api/user/set``."""
     if call.caller.exposure:
         raise HttpError(403, call.caller.exposure)
-    asked = call.body(NewPassword)
+    asked = call.parse_body(NewPassword)
     text = f"set the password of user {asked.name!r}"
-    await kafka.change(call, lambda cluster: Admin(cluster).set_user(asked.name, asked.password), "user_set", text)
+    await kafka.run_audited_change(
+        call, lambda cluster: Admin(cluster).set_user(asked.name, asked.password), "user_set", text
+    )
     return {}
 
 
 async def delete_user(kafka: Kafka, call: Call) -> object:
     """``/api/user/delete``."""
-    asked = call.body(Destroying)
+    asked = call.parse_body(Destroying)
     asked.check_confirmed("this deletes the user's password")
     text = f"deleted user {asked.name!r}"
-    warnings = await kafka.change(
+    warnings = await kafka.run_audited_change(
         call, lambda cluster: access.delete_user(Admin(cluster), asked.name), "user_deleted", text
     )
     return {"warnings": warnings} if warnings else {}
 
 
-def _acls_of(call: Call) -> tuple[list[ExactAcl], str]:
+def _parse_acls(call: Call) -> tuple[list[ExactAcl], str]:
     """The ACLs of the body, and their text for an event."""
     try:
-        named = call.body(Acls).acls
+        named = call.parse_body(Acls).acls
     except ConfigError as error:
         raise HttpError(400, str(error)) from error
     texts = [
@@ -123,40 +125,44 @@ def _with_guessed_principal(acl: Acl) -> Acl:
 
 async def create_acls(kafka: Kafka, call: Call) -> object:
     """``/api/acl/create``."""
-    named, text = _acls_of(call)
+    named, text = _parse_acls(call)
     for acl in named:
         if acl.resource == "topic" and matches_no_topic(acl.name, acl.prefixed):
             raise HttpError(400, f"no topic matches {acl.name!r}", "write * alone, or a prefix without *")
         if matches_no_host(acl.host):
             raise HttpError(400, f"no client has the host {acl.host!r}", "write an IP address or a network")
 
-    async def work(cluster: Cluster) -> list[str]:
+    async def send_create_acls(cluster: Cluster) -> list[str]:
         return await access.create_acls(Admin(cluster), map(_with_guessed_principal, named))
 
-    warnings = await kafka.change(call, work, "acls_created", f"created ACLs ({text})", in_parts=len(named) > 1)
+    warnings = await kafka.run_audited_change(
+        call, send_create_acls, "acls_created", f"created ACLs ({text})", in_parts=len(named) > 1
+    )
     return {"warnings": warnings} if warnings else {}
 
 
 async def delete_acls(kafka: Kafka, call: Call) -> object:
     """``/api/acl/delete``."""
-    named, text = _acls_of(call)
+    named, text = _parse_acls(call)
 
-    async def work(cluster: Cluster) -> None:
+    async def send_delete_acls(cluster: Cluster) -> None:
         deleted = await Admin(cluster).delete_acls(named)
         # The body that has created an ACL also deletes it.
         meant = [_with_guessed_principal(acl) for acl in set(named).difference(deleted)]
         if not await Admin(cluster).delete_acls(meant) and not deleted:
             raise HttpError(404, "there is no such ACL")
 
-    await kafka.change(call, work, "acls_deleted", f"deleted ACLs ({text})")
+    await kafka.run_audited_change(call, send_delete_acls, "acls_deleted", f"deleted ACLs ({text})")
     return {}
 
 
 async def set_quota(kafka: Kafka, call: Call) -> object:
     """``/api/quota/set``."""
-    asked = call.body(QuotaChange)
+    asked = call.parse_body(QuotaChange)
     names = {"user": asked.user, "client_id": asked.client_id, "ip": asked.ip}
     whose = " with ".join(f"{kind} {name!r}" for kind, name in names.items() if name is not None)
     text = f"changed the quotas {', '.join(map(repr, asked.values))} of {whose}"
-    await kafka.change(call, lambda cluster: Admin(cluster).set_quota(asked.values, **names), "quota_set", text)
+    await kafka.run_audited_change(
+        call, lambda cluster: Admin(cluster).set_quota(asked.values, **names), "quota_set", text
+    )
     return {}

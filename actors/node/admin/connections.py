@@ -37,21 +37,23 @@ class UserCluster(Cluster):
         self._greeting = msgspec.msgpack.encode(client)
         self.bootstrap: list[Address] = [Address("node", self._node)]
 
-    async def _refresh(self, names: frozenset[str] | None, auto_create: bool) -> None:
-        await super()._refresh(names, auto_create)
+    async def _refresh_metadata(self, names: frozenset[str] | None, auto_create: bool) -> None:
+        await super()._refresh_metadata(names, auto_create)
         self.metadata.brokers = {node: Address("node", node) for node in {self._node, *self.metadata.brokers}}
         self.metadata.controller_id = self._node
 
-    async def _open(self, address: Address, learned_from: str) -> Connection:
+    async def _connect_after_backoff(self, address: Address, learned_from: str) -> Connection:
         try:
             gateway = NewConnection(asyncio.get_running_loop(), await self._dial(address.port))
             try:
                 await gateway.write(len(self._greeting).to_bytes(4) + self._greeting)
-                ours = gateway.sock if address.port == self._node else self._relayed(gateway)
+                ours = gateway.sock if address.port == self._node else self._start_relay(gateway)
             except BaseException:
                 gateway.close()
                 raise
-            return await Connection.over(ours, address, client_id=self.client_id, timeout_s=self.connect_timeout_s)
+            return await Connection.from_socket(
+                ours, address, client_id=self.client_id, timeout_s=self.connect_timeout_s
+            )
         except (OSError, LaneError, LogeionError) as error:
             old = f"no {m.CONSOLE} here" in str(error)
             cause = "its Gateway is starting, or is of an older release" if old else str(error) or "timed out"
@@ -65,24 +67,24 @@ class UserCluster(Cluster):
         if broker is None or not system.config.cluster.voters:
             raise LaneError("it is not in the cluster")
         host, port, loop = broker.cluster_host, broker.cluster_port, asyncio.get_running_loop()
-        return await connect_host(loop, host, port, m.CONSOLE, secret=system.secret(), tls=system.tls())
+        return await connect_host(loop, host, port, m.CONSOLE, secret=system.cluster_secret(), tls=system.cluster_tls())
 
     @cached_property
-    def _relays(self) -> Component:
+    def _relay_tasks(self) -> Component:
         """Holds the tasks that copy bytes. They run on the client's loop, which in Node is not the actor's."""
         return Component(asyncio.get_running_loop())
 
-    def _relayed(self, gateway: NewConnection) -> socket.socket:
+    def _start_relay(self, gateway: NewConnection) -> socket.socket:
         ours, theirs = socket.socketpair()
-        self._relays.spawn(self._carry(gateway, theirs))
+        self._relay_tasks.spawn(self._relay_bytes(gateway, theirs))
         return ours
 
-    async def _carry(self, gateway: NewConnection, sock: socket.socket) -> None:
+    async def _relay_bytes(self, gateway: NewConnection, sock: socket.socket) -> None:
         """Copy the bytes both ways until one side ends: asyncio cannot take over a socket that has TLS already."""
         client = NewConnection(asyncio.get_running_loop(), sock)
         with contextlib.closing(gateway), contextlib.closing(client), contextlib.suppress(OSError):
             # Not spawned: an error only ends this connection.
-            copies = (gateway.pass_to(client), client.pass_to(gateway))
+            copies = (gateway.pipe_to(client), client.pipe_to(gateway))
             ways = [asyncio.gather(copy, return_exceptions=True) for copy in copies]
             await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
             for way in ways:

@@ -12,7 +12,7 @@ from logeion.client.admin.operations import Operations
 from logeion.client.admin.sizes import DESCRIBE_LOG_DIRS
 from logeion.client.errors import ClientError
 from logeion.client.net.cluster import Cluster
-from logeion.client.positions import TopicPartition, by_topic
+from logeion.client.positions import TopicPartition, partitions_by_topic
 from logeion.console.access import Need
 from logeion.console.routes import Call
 from logeion.wire import apis
@@ -36,11 +36,15 @@ class Disk(msgspec.Struct, frozen=True):
     error: str = ""
 
 
-async def _directory(
+async def _describe_log_dir(
     cluster: Cluster, node: int, partitions: Iterable[TopicPartition] | None
 ) -> apis.DescribeLogDirsResult | None:
     """The node's data directory with these partitions, or with all; None if the node does not answer."""
-    named = None if partitions is None else [apis.DescribableLogDirTopic(*row) for row in by_topic(partitions).items()]
+    named = (
+        None
+        if partitions is None
+        else [apis.DescribableLogDirTopic(*row) for row in partitions_by_topic(partitions).items()]
+    )
     try:
         async with asyncio.timeout(NODE_S):
             asked = cluster.call(DESCRIBE_LOG_DIRS, apis.DescribeLogDirsRequest(topics=named), node=node)
@@ -52,7 +56,7 @@ async def _directory(
     return answer.results[0]
 
 
-def _sizes(directory: apis.DescribeLogDirsResult | None) -> dict[tuple[str, int], int]:
+def _partition_sizes(directory: apis.DescribeLogDirsResult | None) -> dict[tuple[str, int], int]:
     topics = directory.topics if directory else ()
     return {
         (topic.name, partition.partition_index): partition.partition_size
@@ -63,32 +67,36 @@ def _sizes(directory: apis.DescribeLogDirsResult | None) -> dict[tuple[str, int]
 
 async def disks(kafka: Kafka, call: Call) -> object:
     """``/api/disks``."""
-    call.query(Query)
+    call.parse_query(Query)
     nodes = sorted({kafka.monitor.peers.node, *kafka.monitor.node_state.image.brokers})
 
-    async def disk(cluster: Cluster, node: int) -> Disk:
-        found = await _directory(cluster, node, None)
+    async def describe_disk(cluster: Cluster, node: int) -> Disk:
+        found = await _describe_log_dir(cluster, node, None)
         if found is None:
             return Disk(node, error=f"node {node} does not answer, or runs an older release")
-        path, sizes = found.log_dir if Need.RECORDS in call.caller.needs else None, _sizes(found)
+        path, sizes = found.log_dir if Need.RECORDS in call.caller.needs else None, _partition_sizes(found)
         return Disk(node, path, found.total_bytes, found.usable_bytes, sum(sizes.values()), len(sizes))
 
-    return {"rows": await kafka.read(call, lambda cluster: asyncio.gather(*(disk(cluster, node) for node in nodes)))}
+    return {
+        "rows": await kafka.run_query(
+            call, lambda cluster: asyncio.gather(*(describe_disk(cluster, node) for node in nodes))
+        )
+    }
 
 
 async def reassignments(kafka: Kafka, call: Call) -> object:
     """``/api/reassignments``."""
-    query = call.query(Listing)
+    query = call.parse_query(Listing)
 
-    async def work(cluster: Cluster) -> object:
+    async def fetch_reassignments(cluster: Cluster) -> object:
         moves = [
-            move for move in await Operations(cluster).reassignments() if query.match.lower() in move.topic.lower()
+            move for move in await Operations(cluster).list_reassignments() if query.match.lower() in move.topic.lower()
         ]
         page = moves[query.skip : query.skip + query.limit]
         partitions = [TopicPartition(move.topic, move.partition) for move in page]
         nodes = sorted({node for move in page for node in move.replicas})
-        directories = await asyncio.gather(*(_directory(cluster, node, partitions) for node in nodes))
-        sizes, rows = dict(zip(nodes, map(_sizes, directories), strict=True)), []
+        directories = await asyncio.gather(*(_describe_log_dir(cluster, node, partitions) for node in nodes))
+        sizes, rows = dict(zip(nodes, map(_partition_sizes, directories), strict=True)), []
         for move, where in zip(page, partitions, strict=True):
             old = [sizes[node][where] for node in move.replicas if node not in move.adding and where in sizes[node]]
             new = [sizes[node].get(where, -1) for node in move.adding] or old
@@ -96,4 +104,4 @@ async def reassignments(kafka: Kafka, call: Call) -> object:
             rows.append({**msgspec.structs.asdict(move), "size": max(old, default=None), "copied": copied})
         return {"total": len(moves), "rows": rows}
 
-    return await kafka.read(call, work)
+    return await kafka.run_query(call, fetch_reassignments)

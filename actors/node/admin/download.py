@@ -9,18 +9,18 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
-from logeion.client.admin.places import Place, find_place
+from logeion.client.admin.places import Place, resolve_target_offsets
 from logeion.client.net.cluster import Cluster
-from logeion.client.record_lines import write_line
+from logeion.client.record_lines import format_json_line
 from logeion.console.routes import Call, HttpError, Reply
-from logeion.console.search import Whole, framed, may_match, parts_of, shows_text
+from logeion.console.search import Whole, may_match, record_contains_text, schema_framed_parts, searchable_parts
 from logeion.console.shapes import Search
 
 from ...runtime.cluster.permissions import READ, TOPIC
 from ..monitor.queries import LAST, Filter, Number
 from .kafka import Kafka
 from .offsets import partitions_of
-from .records import read
+from .records import read_records
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -57,21 +57,21 @@ class Range(Filter, frozen=True, kw_only=True):
 
 async def download(kafka: Kafka, call: Call) -> object:
     """``/api/download``."""
-    query = call.query(Range)
-    kafka.users.need(call, READ, TOPIC, query.topic)
-    pieces = _pieces(kafka, call, query)
+    query = call.parse_query(Range)
+    kafka.users.require_permission(call, READ, TOPIC, query.topic)
+    pieces = _stream_chunks(kafka, call, query)
     # The first piece is empty. An error before it still has a status.
     await anext(pieces)
     return Reply(pieces, "application/x-ndjson")
 
 
-async def _pieces(kafka: Kafka, call: Call, query: Range) -> AsyncGenerator[bytes, None]:
-    with kafka.cluster(call, "downloads", DOWNLOADS_MAX, PIECE_S) as cluster:
-        source, left = _lines(cluster, query, decodes=kafka.schemas.on), query.limit
+async def _stream_chunks(kafka: Kafka, call: Call, query: Range) -> AsyncGenerator[bytes, None]:
+    with kafka.open_cluster(call, "downloads", DOWNLOADS_MAX, PIECE_S) as cluster:
+        source, left = _read_json_lines(cluster, query, decodes=kafka.schemas.on), query.limit
         decodes_text = True
         while left and (lines := await kafka.run(cluster, lambda _: anext(source, None))) is not None:
             values = [line.needs_field for line in lines if line.needs_field is not None]
-            lacking = await kafka.schemas.without_field(call, values, query.field, query.equals)
+            lacking = await kafka.schemas.find_values_without_field(call, values, query.field, query.equals)
             lines = [line for line in lines if line.needs_field not in lacking]
             parts = [part for line in lines for part in line.needs_text]
             having = await _find_text(kafka, call, query, parts) if decodes_text else None
@@ -99,10 +99,12 @@ async def _find_text(kafka: Kafka, call: Call, query: Range, parts: list[Whole])
         await asyncio.sleep(AGAIN_S)
 
 
-async def _lines(cluster: Cluster, query: Range, *, decodes: bool) -> AsyncIterator[list[Line]]:
+async def _read_json_lines(cluster: Cluster, query: Range, *, decodes: bool) -> AsyncIterator[list[Line]]:
     """Runs in the client's thread. The range ends where the logs end at this moment."""
     partitions = await partitions_of(cluster, query.topic, query.partition)
-    ends = await find_place(cluster, partitions, Place(time_ms=query.end_time_ms), committed=query.committed)
+    ends = await resolve_target_offsets(
+        cluster, partitions, Place(time_ms=query.end_time_ms), committed=query.committed
+    )
     wanted = Search(
         partition=0,
         contains=query.contains,
@@ -115,24 +117,30 @@ async def _lines(cluster: Cluster, query: Range, *, decodes: bool) -> AsyncItera
     lines, cost = list[Line](), 0
     for where, last in ends.items():
         # Retention may have moved this start while the earlier partitions were sent.
-        found = await find_place(cluster, [where], Place(earliest=query.time_ms is None, time_ms=query.time_ms))
+        found = await resolve_target_offsets(
+            cluster, [where], Place(earliest=query.time_ms is None, time_ms=query.time_ms)
+        )
         if where not in found:
             raise HttpError(404, f"topic {where.topic} was deleted")
         start, end = max(found[where].offset, query.offset), min(last.offset, query.end_offset)
-        async for records in read(cluster, where, start, end, committed=query.committed):
+        async for records in read_records(cluster, where, start, end, committed=query.committed):
             # None stands for the batch itself, which may have no record to show.
             for record in (None, *records):
                 cost += RECORD_COST
                 if record is not None:
-                    cost += (size := sum(map(len, parts_of(record))))
+                    cost += (size := sum(map(len, searchable_parts(record))))
                     # A record that is too large for a line must not end the download merely because it may match.
-                    if may_match(record, wanted) and (size <= RECORD_MAX or shows_text(record, wanted)):
+                    if may_match(record, wanted) and (size <= RECORD_MAX or record_contains_text(record, wanted)):
                         if size > RECORD_MAX:
                             place = f"offset {record.offset} of {where.topic}-{where.partition}"
                             raise HttpError(413, f"the record at {place} has {size} bytes: use `logeion consume`")
-                        line = f"{write_line(*where, record)}\n".encode()
-                        needs_field = framed(record)[1] if decodes and query.field else None
-                        undecided = framed(record) if query.contains and not shows_text(record, wanted) else ()
+                        line = f"{format_json_line(*where, record)}\n".encode()
+                        needs_field = schema_framed_parts(record)[1] if decodes and query.field else None
+                        undecided = (
+                            schema_framed_parts(record)
+                            if query.contains and not record_contains_text(record, wanted)
+                            else ()
+                        )
                         lines.append(Line(line, needs_field, [part for part in undecided if part]))
                         cost += len(line)
                 if cost >= PIECE_BYTES:

@@ -18,7 +18,7 @@ from msgspec import Meta
 from logeion.client.admin.group_lock import GroupHeldError
 from logeion.client.errors import ClientError
 from logeion.client.net.cluster import Cluster
-from logeion.client.net.retries import advise
+from logeion.client.net.retries import retry_advice
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError
 from logeion.wire import errors
@@ -80,7 +80,7 @@ class Kafka:
         threading.Thread(target=self._loop.run_forever, name="console", daemon=True).start()
 
     @contextlib.contextmanager
-    def cluster(
+    def open_cluster(
         self, call: Call, kind: str = "requests", most: tuple[int, int] = REQUESTS_MAX, within_s: float = WITHIN_S
     ) -> Iterator[Cluster]:
         """The cluster for this caller, to be used in ``run``. ``most`` limits this kind. Raises ``HttpError``."""
@@ -102,35 +102,35 @@ class Kafka:
     async def run(self, cluster: Cluster, work: Work[T]) -> T:
         """The result of this work in the client's thread. Raises ``HttpError``."""
 
-        async def limited() -> T:
+        async def run_with_timeout() -> T:
             async with asyncio.timeout(cluster.deadline_s + GRACE_S):
                 if not cluster.metadata.brokers:
                     await cluster.retrying(cluster.start, what="this node's Gateway")
                 return await work(cluster)
 
         try:
-            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(limited(), self._loop))
+            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(run_with_timeout(), self._loop))
         except TimeoutError as error:
             raise HttpError(503, "the cluster has not answered in time") from error
         except HttpError:
             raise
         except errors.LogeionError as error:
-            raise _refusal(error) from error
+            raise _to_http_error(error) from error
 
-    async def read(self, call: Call, work: Work[T]) -> T:
+    async def run_query(self, call: Call, work: Work[T]) -> T:
         """The result of work that changes nothing. Raises ``HttpError``."""
-        with self.cluster(call) as cluster:
+        with self.open_cluster(call) as cluster:
             return await self.run(cluster, work)
 
-    async def change(
+    async def run_audited_change(
         self, call: Call, work: Work[T], kind: str, text: str, /, *, in_parts: bool = False, **fields: str
     ) -> T:
         """The result of a change, which becomes an event: "USER has ``text``". Raises ``HttpError``.
 
         A change ``in_parts`` takes several steps, so it may fail after some of them.
         """
-        note, user, host = self.monitor.chronicle.act, call.caller.user, call.caller.host
-        with self.cluster(call) as cluster:
+        note, user, host = self.monitor.chronicle.record_user_action, call.caller.user, call.caller.host
+        with self.open_cluster(call) as cluster:
             # Nothing is in doubt if not even this node's Gateway answers.
             await self.run(cluster, lambda _: asyncio.sleep(0))
             try:
@@ -145,7 +145,7 @@ class Kafka:
         return result
 
 
-def _refusal(error: errors.LogeionError) -> HttpError:
-    passing = advise(error).retry or isinstance(error, ClientError)
+def _to_http_error(error: errors.LogeionError) -> HttpError:
+    passing = retry_advice(error).retry or isinstance(error, ClientError)
     status = _STATUSES.get(type(error), 503 if passing else 400)
     return HttpError(status, str(error) or (type(error).__doc__ or "").strip())

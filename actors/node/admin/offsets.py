@@ -7,9 +7,9 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.places import Place, Placed, find_place
+from logeion.client.admin.places import Place, Placed, resolve_target_offsets
 from logeion.client.admin.trims import PREDICT_S, predict_trim
-from logeion.client.consumer.scan import for_each
+from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.console.routes import Call, HttpError
@@ -49,7 +49,7 @@ class Reset(Body, frozen=True, kw_only=True):
     dry_run: bool = False
 
 
-def _place(to: str, offset: int | None, time_ms: int | None, shift: int | None = None) -> Place:
+def _parse_position(to: str, offset: int | None, time_ms: int | None, shift: int | None = None) -> Place:
     """The place that ``to`` names. A missing number must never mean the end of the log."""
     for word, field, number in (("offset", "offset", offset), ("time", "time_ms", time_ms), ("shift", "shift", shift)):
         if (to == word) != (number is not None):
@@ -67,18 +67,18 @@ async def partitions_of(cluster: Cluster, topic: str, partition: int | None) -> 
 
 async def trim(kafka: Kafka, call: Call) -> object:
     """``/api/topic/trim``."""
-    asked = call.body(Trim)
-    place = _place(asked.to, asked.offset, asked.time_ms)
-    if place.time_ms is not None and place.time_ms > kafka.monitor.peers.system.true_ms():
+    asked = call.parse_body(Trim)
+    place = _parse_position(asked.to, asked.offset, asked.time_ms)
+    if place.time_ms is not None and place.time_ms > kafka.monitor.peers.system.unskewed_now_ms():
         raise HttpError(400, '`time_ms` is in the future; "to": "latest" deletes all records')
     if not asked.dry_run:
         asked.check_confirmed("this deletes records")
-        kafka.users.need(call, DELETE, TOPIC, asked.name)
+        kafka.users.require_permission(call, DELETE, TOPIC, asked.name)
 
-    async def plan(cluster: Cluster) -> dict[TopicPartition, Placed]:
-        return await find_place(cluster, await partitions_of(cluster, asked.name, asked.partition), place)
+    async def resolve_trim_offsets(cluster: Cluster) -> dict[TopicPartition, Placed]:
+        return await resolve_target_offsets(cluster, await partitions_of(cluster, asked.name, asked.partition), place)
 
-    found = await kafka.read(call, plan)
+    found = await kafka.run_query(call, resolve_trim_offsets)
     for where, placed in found.items():
         # A digit too many must not empty a partition.
         if place.offset is not None and place.offset > placed.end:
@@ -87,40 +87,42 @@ async def trim(kafka: Kafka, call: Call) -> object:
             shown = max(asked.cuts.get(where.partition, 0), placed.start)
             found[where] = placed._replace(offset=min(placed.offset, shown))
     cuts = {where: placed.offset for where, placed in found.items() if placed.offset > placed.start}
-    effects = await kafka.read(call, lambda cluster: predict_trim(cluster, found, PREDICT_S))
+    effects = await kafka.run_query(call, lambda cluster: predict_trim(cluster, found, PREDICT_S))
 
-    async def work(cluster: Cluster) -> None:
-        async def cut(where: TopicPartition) -> None:
+    async def trim_partitions(cluster: Cluster) -> None:
+        async def trim_partition(where: TopicPartition) -> None:
             await Admin(cluster).delete_records(*where, cuts[where])
 
-        await for_each(cuts, cut)
+        await for_each_concurrently(cuts, trim_partition)
 
     if cuts and not asked.dry_run:
         count = sum(placed.offset - placed.start for placed in found.values())
         text = f"deleted the oldest {count} offsets of topic {asked.name!r}"
-        await kafka.change(call, work, "topic_trimmed", text, in_parts=len(cuts) > 1, topic=asked.name)
+        await kafka.run_audited_change(
+            call, trim_partitions, "topic_trimmed", text, in_parts=len(cuts) > 1, topic=asked.name
+        )
     rows = [
         {"partition": where.partition, "start": placed.start, "new": placed.offset, "end": placed.end}
         for where, placed in found.items()
     ]
-    return {"done": not asked.dry_run, "rows": rows, **effects.as_fields()}
+    return {"done": not asked.dry_run, "rows": rows, **effects.to_json_fields()}
 
 
 async def reset(kafka: Kafka, call: Call) -> object:
     """``/api/group/reset``."""
-    asked = call.body(Reset)
-    place = _place(asked.to, asked.offset, asked.time_ms, asked.shift)
+    asked = call.parse_body(Reset)
+    place = _parse_position(asked.to, asked.offset, asked.time_ms, asked.shift)
 
-    async def plan(cluster: Cluster) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
+    async def plan_offsets(cluster: Cluster) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
         old, wanted = await Admin(cluster).group_offsets(asked.name), set[TopicPartition]()
         for topic, _, number in (name.partition(":") for name in asked.topics):
             wanted.update(await partitions_of(cluster, topic, int(number) if number else None))
-        found = await find_place(cluster, wanted or old, place, old, committed=asked.committed)
+        found = await resolve_target_offsets(cluster, wanted or old, place, old, committed=asked.committed)
         return old, {where: placed.offset for where, placed in found.items()}
 
-    old, new = await kafka.read(call, plan)
+    old, new = await kafka.run_query(call, plan_offsets)
 
-    async def work(cluster: Cluster) -> None:
+    async def commit_offsets(cluster: Cluster) -> None:
         try:
             await Admin(cluster).commit_group_offsets(asked.name, new)
         except UnknownMemberIdError as error:
@@ -128,12 +130,14 @@ async def reset(kafka: Kafka, call: Call) -> object:
 
     if not asked.dry_run:
         # A Gateway would move the group in the allowed topics, and refuse the others.
-        kafka.users.need(call, READ, GROUP, asked.name)
+        kafka.users.require_permission(call, READ, GROUP, asked.name)
         for topic in {where.topic for where in new}:
-            kafka.users.need(call, READ, TOPIC, topic)
+            kafka.users.require_permission(call, READ, TOPIC, topic)
         if not new:
             raise HttpError(404, f"group {asked.name} has no committed offsets", "name its topics")
         text = f"reset the offsets of group {asked.name!r}"
-        await kafka.change(call, work, "group_reset", text, in_parts=len(new) > 1, group=asked.name)
+        await kafka.run_audited_change(
+            call, commit_offsets, "group_reset", text, in_parts=len(new) > 1, group=asked.name
+        )
     rows = [{**where._asdict(), "committed": old.get(where), "new": offset} for where, offset in new.items()]
     return {"done": not asked.dry_run, "rows": rows}

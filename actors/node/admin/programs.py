@@ -36,61 +36,65 @@ class Scaled(Program, frozen=True, kw_only=True):
 
 async def restart(kafka: Kafka, call: Call) -> object:
     """``/api/job/restart``. It takes one host, so that a bad release does not reach all hosts at once."""
-    asked = call.body(OnHost)
-    runner = next((each for each in await _runners(kafka, call, asked.name) if each.host == asked.host), None)
+    asked = call.parse_body(OnHost)
+    runner = next(
+        (each for each in await _fetch_live_runners(kafka, call, asked.name) if each.host == asked.host), None
+    )
     if runner is None:
         raise HttpError(409, f"the host {asked.host} does not run the program {asked.name}")
     if runner.state == "paused":
         raise HttpError(409, f"the program {asked.name} is paused", "resume it to start its instances")
     order = jobs.Restart(runner.host, runner.run, runner.restart + 1)
-    return await _order(kafka, call, asked.name, order, "restarted", f" on {runner.host}")
+    return await _send_command(kafka, call, asked.name, order, "restarted", f" on {runner.host}")
 
 
 async def pause(kafka: Kafka, call: Call) -> object:
     """``/api/job/pause``."""
-    return await _order(kafka, call, call.body(Program).name, jobs.Pause(True), "paused")
+    return await _send_command(kafka, call, call.parse_body(Program).name, jobs.Pause(True), "paused")
 
 
 async def resume(kafka: Kafka, call: Call) -> object:
     """``/api/job/resume``."""
-    return await _order(kafka, call, call.body(Program).name, jobs.Pause(False), "resumed")
+    return await _send_command(kafka, call, call.parse_body(Program).name, jobs.Pause(False), "resumed")
 
 
 async def scale(kafka: Kafka, call: Call) -> object:
     """``/api/job/scale``."""
-    asked = call.body(Scaled)
-    if not (runners := await _runners(kafka, call, asked.name)):
+    asked = call.parse_body(Scaled)
+    if not (runners := await _fetch_live_runners(kafka, call, asked.name)):
         raise HttpError(409, f"no host runs the program {asked.name}")
     for runner in runners:
         if asked.instances > runner.most:
             hint = f"start `logeion run` with --max-instances {asked.instances}"
             raise HttpError(400, f"the runner on {runner.host} allows at most {runner.most}", hint)
     order = jobs.Scale(asked.instances, sorted({runner.given for runner in runners}))
-    return await _order(kafka, call, asked.name, order, "scaled", f" to {asked.instances} on each host")
+    return await _send_command(kafka, call, asked.name, order, "scaled", f" to {asked.instances} on each host")
 
 
-def _check_rights(kafka: Kafka, call: Call, name: str) -> None:
-    kafka.users.need_named(call, READ, TOPIC, jobs.STATUS_PREFIX + name)
-    kafka.users.need_named(call, WRITE, TOPIC, jobs.ORDERS_PREFIX + name)
+def _check_permissions(kafka: Kafka, call: Call, name: str) -> None:
+    kafka.users.require_named_permission(call, READ, TOPIC, jobs.STATUS_PREFIX + name)
+    kafka.users.require_named_permission(call, WRITE, TOPIC, jobs.ORDERS_PREFIX + name)
 
 
-async def _runners(kafka: Kafka, call: Call, name: str) -> list[jobs.RunnerStatus]:
+async def _fetch_live_runners(kafka: Kafka, call: Call, name: str) -> list[jobs.RunnerStatus]:
     """The runners that take orders."""
 
-    async def read(cluster: Cluster) -> jobs.Job:
+    async def read_job(cluster: Cluster) -> jobs.Job:
         async with contextlib.aclosing(JobTopics(cluster, name)) as topics:
-            return await topics.job()
+            return await topics.fetch_job_status()
 
-    _check_rights(kafka, call, name)
-    return [runner for runner in (await kafka.read(call, read)).runners if runner.alive]
+    _check_permissions(kafka, call, name)
+    return [runner for runner in (await kafka.run_query(call, read_job)).runners if runner.alive]
 
 
-async def _order(kafka: Kafka, call: Call, name: str, order: jobs.Order, done: str, how: str = "") -> object:
+async def _send_command(kafka: Kafka, call: Call, name: str, order: jobs.Order, done: str, how: str = "") -> object:
     async def send(cluster: Cluster) -> None:
         async with contextlib.aclosing(JobTopics(cluster, name)) as topics:
-            await topics.order(order)
+            await topics.publish_order(order)
 
-    _check_rights(kafka, call, name)
+    _check_permissions(kafka, call, name)
     # The topic hides the event from users who may not see the program.
-    await kafka.change(call, send, f"program_{done}", f"{done} program {name!r}{how}", topic=jobs.STATUS_PREFIX + name)
+    await kafka.run_audited_change(
+        call, send, f"program_{done}", f"{done} program {name!r}{how}", topic=jobs.STATUS_PREFIX + name
+    )
     return {"name": name}

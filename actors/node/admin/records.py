@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from logeion.client.admin.places import Place, find_place
+from logeion.client.admin.places import Place, resolve_target_offsets
 from logeion.client.consumer.scan import Scan
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.producer import Producer
 from logeion.console.routes import Call, HttpError
-from logeion.console.search import BATCH_BYTES_MAX, unpack
+from logeion.console.search import BATCH_BYTES_MAX, decode_batch
 from logeion.wire.records import Record
 
 from ... import messages as m
@@ -48,16 +48,16 @@ class OldRecord(Body, frozen=True, kw_only=True):
     to_topic: Name | None = None
 
 
-async def read(
+async def read_records(
     cluster: Cluster, where: TopicPartition, start: int, end: int, *, committed: bool = False
 ) -> AsyncIterator[list[Record]]:
     """The records between these offsets, as a consumer gets them, batch by batch."""
     scan = Scan(cluster, where, (await cluster.topic(where.topic)).topic_id, committed=committed)
     async for header, batch, shown in scan.batches(start, end):
-        yield [record for record in unpack(batch, header) if start <= record.offset < end] if shown else []
+        yield [record for record in decode_batch(batch, header) if start <= record.offset < end] if shown else []
 
 
-async def _send(cluster: Cluster, topic: str, partition: int | None, record: Record) -> object:
+async def _produce_record(cluster: Cluster, topic: str, partition: int | None, record: Record) -> object:
     # This also keeps the producer from creating the topic.
     await partitions_of(cluster, topic, partition)
     within_ms, most = int(WITHIN_S * 1000), 2 * BATCH_BYTES_MAX
@@ -73,11 +73,11 @@ async def _send(cluster: Cluster, topic: str, partition: int | None, record: Rec
     return {"topic": topic, "partition": sent.partition, "offset": sent.offset}
 
 
-def _bytes(text: str | None, exact: bytes | None = None) -> bytes | None:
+def _to_bytes(text: str | None, exact: bytes | None = None) -> bytes | None:
     return exact if exact is not None or text is None else text.encode()
 
 
-async def _part(kafka: Kafka, call: Call, asked: NewRecord, part: str) -> bytes | None:
+async def _encode_key_or_value(kafka: Kafka, call: Call, asked: NewRecord, part: str) -> bytes | None:
     """The bytes of the "key" or of the "value". Raises ``HttpError``."""
     text, exact = (asked.key, asked.key_base64) if part == "key" else (asked.value, asked.value_base64)
     subject, message = (None, None) if part == "key" else (asked.subject, asked.message)
@@ -85,11 +85,11 @@ async def _part(kafka: Kafka, call: Call, asked: NewRecord, part: str) -> bytes 
     if asked.raw or exact is not None or f"__{part}_schema_id" in dict(asked.headers):
         if subject or message:
             raise HttpError(400, "a subject or a message does not go with raw, base64 or a header that names a schema")
-        return _bytes(text, exact)
+        return _to_bytes(text, exact)
     if text is None:
         return None
     question = m.EncodePart(subject=subject or f"{asked.topic}-{part}", text=text, message=message or "")
-    answer = await kafka.schemas.encoded(call, question)
+    answer = await kafka.schemas.encode_key_or_value(call, question)
     if answer.status == 404 and not (subject or message):
         return text.encode()
     if answer.status != 200:
@@ -100,38 +100,44 @@ async def _part(kafka: Kafka, call: Call, asked: NewRecord, part: str) -> bytes 
 
 async def publish(kafka: Kafka, call: Call) -> object:
     """``/api/record/publish``."""
-    asked = call.body(NewRecord)
+    asked = call.parse_body(NewRecord)
     topic, partition = asked.topic, asked.partition
-    kafka.users.need(call, WRITE, TOPIC, topic)
-    headers = [(name, _bytes(value)) for name, value in asked.headers]
-    record = Record(0, 0, await _part(kafka, call, asked, "key"), await _part(kafka, call, asked, "value"), headers)
+    kafka.users.require_permission(call, WRITE, TOPIC, topic)
+    headers = [(name, _to_bytes(value)) for name, value in asked.headers]
+    record = Record(
+        0,
+        0,
+        await _encode_key_or_value(kafka, call, asked, "key"),
+        await _encode_key_or_value(kafka, call, asked, "value"),
+        headers,
+    )
     text = f"published a record in topic {topic!r}"
-    return await kafka.change(
-        call, lambda cluster: _send(cluster, topic, partition, record), "record_published", text, topic=topic
+    return await kafka.run_audited_change(
+        call, lambda cluster: _produce_record(cluster, topic, partition, record), "record_published", text, topic=topic
     )
 
 
 async def resend(kafka: Kafka, call: Call) -> object:
     """``/api/record/resend``. The copy gets a new timestamp, because retention might delete it at once otherwise."""
-    asked = call.body(OldRecord)
+    asked = call.parse_body(OldRecord)
     topic, offset = asked.to_topic or asked.topic, asked.offset
-    kafka.users.need(call, READ, TOPIC, asked.topic)
-    kafka.users.need(call, WRITE, TOPIC, topic)
+    kafka.users.require_permission(call, READ, TOPIC, asked.topic)
+    kafka.users.require_permission(call, WRITE, TOPIC, topic)
     source = f"{asked.topic}-{asked.partition}"
 
-    async def find(cluster: Cluster) -> Record:
+    async def find_record(cluster: Cluster) -> Record:
         partitions = await partitions_of(cluster, asked.topic, asked.partition)
-        for where, log in (await find_place(cluster, partitions, Place())).items():
-            batches = read(cluster, where, max(offset, log.start), min(offset + 1, log.end))
+        for where, log in (await resolve_target_offsets(cluster, partitions, Place())).items():
+            batches = read_records(cluster, where, max(offset, log.start), min(offset + 1, log.end))
             for record in [record async for records in batches for record in records]:
                 return record
         raise HttpError(404, f"{source} has no record at offset {offset}")
 
-    record, partition = await kafka.read(call, find), asked.partition if topic == asked.topic else None
+    record, partition = await kafka.run_query(call, find_record), asked.partition if topic == asked.topic else None
     text = f"sent offset {offset} of {source} again, to topic {topic!r}"
-    return await kafka.change(
+    return await kafka.run_audited_change(
         call,
-        lambda cluster: _send(cluster, topic, partition, record),
+        lambda cluster: _produce_record(cluster, topic, partition, record),
         "record_resent",
         text,
         topic=topic,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import cast
 
-from logeion.client.admin.access import checked_result
+from logeion.client.admin.access import result_or_raise
 from logeion.client.admin.admin import BROKER_RESOURCE, DESCRIBE_CONFIGS, TOPIC_RESOURCE, Admin
 from logeion.client.net.cluster import Cluster
 from logeion.console.routes import Call, HttpError
@@ -45,20 +45,24 @@ class Changes(Destroying, frozen=True, kw_only=True):
 
 async def of_topic(kafka: Kafka, call: Call) -> object:
     """``/api/topic/settings``."""
-    name = call.query(OfTopic).name
-    rows = await kafka.read(call, lambda cluster: _rows(cluster, TOPIC_RESOURCE, name, None))
+    name = call.parse_query(OfTopic).name
+    rows = await kafka.run_query(call, lambda cluster: _describe_configs(cluster, TOPIC_RESOURCE, name, None))
     return {"rows": rows, "destroying": DESTROYING}
 
 
 async def of_node(kafka: Kafka, call: Call) -> object:
     """``/api/node/settings``."""
-    node = call.query(OfNode).node
+    node = call.parse_query(OfNode).node
     if node not in kafka.monitor.node_state.image.brokers:
         raise HttpError(404, f"there is no node {node}")
-    return {"rows": await kafka.read(call, lambda cluster: _rows(cluster, BROKER_RESOURCE, str(node), node))}
+    return {
+        "rows": await kafka.run_query(
+            call, lambda cluster: _describe_configs(cluster, BROKER_RESOURCE, str(node), node)
+        )
+    }
 
 
-async def _rows(cluster: Cluster, kind: int, name: str, node: int | None) -> list[dict[str, object]]:
+async def _describe_configs(cluster: Cluster, kind: int, name: str, node: int | None) -> list[dict[str, object]]:
     resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
     request = apis.DescribeConfigsRequest(resources=[resource], include_synonyms=True, include_documentation=True)
     answer = cast(apis.DescribeConfigsResponse, await cluster.call(DESCRIBE_CONFIGS, request, node=node))
@@ -72,22 +76,22 @@ async def _rows(cluster: Cluster, kind: int, name: str, node: int | None) -> lis
             "read_only": row.read_only and kind != TOPIC_RESOURCE,
             "doc": row.documentation or "",
         }
-        for row in sorted(checked_result(answer.results[0]).configs, key=lambda row: row.name)
+        for row in sorted(result_or_raise(answer.results[0]).configs, key=lambda row: row.name)
     ]
 
 
 async def configure(kafka: Kafka, call: Call) -> object:
     """``/api/topic/configure``."""
-    asked = call.body(Changes)
+    asked = call.parse_body(Changes)
     keys = sorted({*asked.set, *asked.unset})
     if not keys:
         raise HttpError(400, "no setting is named", "send `set` or `unset`")
     if harmful := [key for key in keys if key in DESTROYING]:
         asked.check_confirmed(f"a change of {' and '.join(harmful)} can delete records")
 
-    async def work(cluster: Cluster) -> None:
+    async def alter_topic(cluster: Cluster) -> None:
         await Admin(cluster).alter_topic(asked.name, set_values=asked.set, unset=asked.unset)
 
     text = f"changed {', '.join(map(repr, keys))} of topic {asked.name!r}"
-    await kafka.change(call, work, "topic_configured", text, topic=asked.name)
+    await kafka.run_audited_change(call, alter_topic, "topic_configured", text, topic=asked.name)
     return {}

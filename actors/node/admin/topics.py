@@ -33,31 +33,37 @@ class Growth(Body, frozen=True, kw_only=True):
 
 async def create(kafka: Kafka, call: Call) -> object:
     """``/api/topic/create``."""
-    asked = call.body(NewTopic)
+    asked = call.parse_body(NewTopic)
 
-    async def work(cluster: Cluster) -> None:
+    async def create_topic(cluster: Cluster) -> None:
         partitions, replicas = asked.partitions or -1, asked.replicas or -1
         await Admin(cluster).create_topic(
             asked.name, partitions=partitions, replication_factor=replicas, configs=asked.settings
         )
 
-    await kafka.change(call, work, "topic_created", f"created topic {asked.name!r}", topic=asked.name)
+    await kafka.run_audited_change(
+        call, create_topic, "topic_created", f"created topic {asked.name!r}", topic=asked.name
+    )
     return {}
 
 
 async def grow(kafka: Kafka, call: Call) -> object:
     """``/api/topic/grow``."""
-    asked = call.body(Growth)
+    asked = call.parse_body(Growth)
     name, count = asked.name, asked.partitions
     text = f"grown topic {name!r} to {count} partitions"
-    await kafka.change(call, lambda cluster: Admin(cluster).grow_topic(name, count), "topic_grown", text, topic=name)
+    await kafka.run_audited_change(
+        call, lambda cluster: Admin(cluster).grow_topic(name, count), "topic_grown", text, topic=name
+    )
     return {}
 
 
 async def delete(kafka: Kafka, call: Call) -> object:
     """``/api/topic/delete``."""
-    asked = call.body(Destroying)
+    asked = call.parse_body(Destroying)
     asked.check_confirmed("this deletes the topic with all its records")
     name, text = asked.name, f"deleted topic {asked.name!r}"
-    await kafka.change(call, lambda cluster: Admin(cluster).delete_topic(name), "topic_deleted", text, topic=name)
+    await kafka.run_audited_change(
+        call, lambda cluster: Admin(cluster).delete_topic(name), "topic_deleted", text, topic=name
+    )
     return {}

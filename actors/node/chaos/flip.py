@@ -18,33 +18,35 @@ from .targets import partition_of
 CHECK_S = 3.0
 
 
-async def flip(repairs: Repairs, actor: str) -> None:
+async def inject_bit_flip(repairs: Repairs, actor: str) -> None:
     """Damage this actor's log once another replica has proved sound, and scrub the segment. Raises ``LaneError``."""
     copies, peers = repairs.copies, repairs.monitor.peers
     state = partition_of(copies.node_state.image, actor)
-    copy = None if state is None else copies.find((state.topic_id, state.partition))
+    copy = None if state is None else copies.find_local_replica((state.topic_id, state.partition))
     if state is None or copy is None:
         raise LaneError(f"{actor} has no log here")
     witness = next((node for node in state.isr if node != peers.node), -1)
     asked = m.CheckCopy(topic_id=state.topic_id, partition=state.partition)
-    answer = await peers.try_ask(witness, m.REPAIR, asked, m.CopyChecked, CHECK_S)
+    answer = await peers.try_request(witness, m.REPAIR, asked, m.CopyChecked, CHECK_S)
     if answer is None or not answer.sound:
         raise LaneError(f"this may be the last sound copy: node {witness} has not confirmed its own in {CHECK_S:g} s")
     try:
-        offset = await copies.run(_flip, copy, copies.system.chance)
+        offset = await copies.run_in_thread(_flip_random_bit, copy, copies.system.chance)
     except StorageError as error:
         raise LaneError(str(error)) from error
-    await repairs.scrubber.check(copy.key, offset=offset)
+    await repairs.scrubber.check_log(copy.key, offset=offset)
 
 
-def _flip(copy: Copy, chance: random.Random) -> int:
+def _flip_random_bit(copy: Copy, chance: random.Random) -> int:
     """Flip a bit that a committed batch's CRC covers, so that clients can see the damage. Returns its offset."""
     store, survey = copy.store, Survey(copy.store, copy.config)
-    found = next(survey.walk(chance.randint(survey.start, max(survey.start, survey.committed - 1))), None)
+    found = next(
+        survey.walk_batches_and_holes(chance.randint(survey.start, max(survey.start, survey.committed - 1))), None
+    )
     if found is None or isinstance(found, Hole) or found[2].base_offset >= survey.committed:
         raise StorageError(f"{copy.name} has no committed record here")
     base, position, header = found
-    name, at = names.stem(base) + names.LOG, position + chance.randrange(CRC_FROM, header.size)
+    name, at = names.segment_stem(base) + names.LOG, position + chance.randrange(CRC_FROM, header.size)
     fd = store.open_write(name)
     try:
         store.write(fd, name, [bytes(byte ^ 1 << chance.randrange(8) for byte in store.files.pread(fd, 1, at))], at)

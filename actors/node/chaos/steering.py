@@ -26,7 +26,7 @@ from ... import messages as m
 from ...component import Component, handles
 from ...kinds import kind_of
 from ...lanes.lane import Lane, LaneError, RefusedError
-from ...lanes.lookups import to_node
+from ...lanes.lookups import verify_peer_node
 from ...lanes.pool import LanePool
 from ...runtime.faults import node_faults
 from ...runtime.shell import Shell
@@ -51,49 +51,49 @@ class NodeSteering(Component):
         self.injector = injector
         self._peers = LanePool(shell.loop, self._dial)
 
-    def note(self, message: m.Message) -> None:
+    def on_actor_report(self, message: m.Message) -> None:
         """Hear what the Supervisor or a worker reports, before the node's machine does."""
         if isinstance(message, m.ActorExited):
-            self.inspector.exited(message)
-            self.injector.exited(message.actor)
+            self.inspector.on_actor_exited(message)
+            self.injector.on_actor_exited(message.actor)
 
     # Looking
 
-    async def tree(self, match: str, limit: int) -> Tree:
-        nodes = await self._trees(self._nodes(), m.DescribeActors(match=match, limit=limit))
+    async def actor_tree(self, match: str, limit: int) -> Tree:
+        nodes = await self._fetch_actor_trees(self._node_ids(), m.DescribeActors(match=match, limit=limit))
         return Tree(chaos=self._shell.config.chaos.enabled, nodes=nodes, faults=list(self.injector.active.values()))
 
-    def chaos(self) -> Chaos:
+    def list_faults(self) -> Chaos:
         injector, enabled = self.injector, self._shell.config.chaos.enabled
         return Chaos(enabled=enabled, active=list(injector.active.values()), history=list(injector.history))
 
-    async def show(self, target: str) -> ActorDetail:
+    async def describe_actor(self, target: str) -> ActorDetail:
         found = await self._find_actor(target)
-        tree = await self._tree_of(found.node, m.DescribeActors(match=found.actor, limit=1))
+        tree = await self._fetch_actor_tree(found.node, m.DescribeActors(match=found.actor, limit=1))
         for row in tree.actors:
             if row.id == found.actor:
                 return row
         raise HttpError(404, tree.error or f"{found} has just ended", targets.LISTS)
 
-    async def lines(self, target: str, after_us: int, *, trace: bool) -> Lines:
+    async def read_log_or_trace(self, target: str, after_us: int, *, trace: bool) -> Lines:
         found = await self._find_actor(target)
         if kind_of(found.actor) == "supervisor":
             raise HttpError(400, "a supervisor keeps no log and no trace", "read the node's standard error")
-        answer = await self._ask(found.node, m.ReadLines(actor=found.actor, after_us=after_us, trace=trace))
+        answer = await self._send_request(found.node, m.ReadLines(actor=found.actor, after_us=after_us, trace=trace))
         assert isinstance(answer, m.LinesRead)
         return Lines(found, answer.lines)
 
-    def _nodes(self) -> list[int]:
+    def _node_ids(self) -> list[int]:
         return sorted({self._node, *self._state.image.brokers})
 
-    async def _trees(self, nodes: list[int], asked: m.DescribeActors) -> list[NodeTree]:
-        return await asyncio.gather(*(self._tree_of(node, asked) for node in nodes))
+    async def _fetch_actor_trees(self, nodes: list[int], asked: m.DescribeActors) -> list[NodeTree]:
+        return await asyncio.gather(*(self._fetch_actor_tree(node, asked) for node in nodes))
 
-    async def _tree_of(self, node: int, asked: m.DescribeActors) -> NodeTree:
-        if (outage := self.injector.outage(node)) is not None:
+    async def _fetch_actor_tree(self, node: int, asked: m.DescribeActors) -> NodeTree:
+        if (outage := self.injector.find_outage(node)) is not None:
             return NodeTree(node=node, state="paused" if outage.verb == "pause" else "down", error="on purpose")
         try:
-            answer = await self._ask(node, asked)
+            answer = await self._send_request(node, asked)
         except HttpError as error:
             return NodeTree(node=node, state="down" if self._is_fenced(node) else "unreachable", error=str(error))
         assert isinstance(answer, m.ActorsDescribed)
@@ -102,40 +102,42 @@ class NodeSteering(Component):
     def _is_fenced(self, node: int) -> bool:
         return node in self._state.image.fenced
 
-    async def _find(self, name: str) -> Target:
-        nodes = self._nodes()
-        node = int(name) if targets.is_node(name) else targets.node_in(name)
+    async def _resolve_target(self, name: str) -> Target:
+        nodes = self._node_ids()
+        node = int(name) if targets.is_node(name) else targets.parse_node_id(name)
         if node is not None and node not in nodes:
             raise HttpError(404, f"there is no node {node}", f"the nodes are {', '.join(map(str, nodes))}")
         if targets.is_node(name):
             return Target(int(name))
-        asked = m.DescribeActors(match=targets.searched(name), limit=SIMILAR, figures=False)
-        trees = await self._trees(nodes if node is None else [node], asked)
-        return targets.find(name, trees, self._state.quorum_leader)
+        asked = m.DescribeActors(match=targets.actor_search_text(name), limit=SIMILAR, figures=False)
+        trees = await self._fetch_actor_trees(nodes if node is None else [node], asked)
+        return targets.resolve_target(name, trees, self._state.quorum_leader)
 
     async def _find_actor(self, name: str) -> Target:
-        found = await self._find(name)
+        found = await self._resolve_target(name)
         if not found.actor:
             raise HttpError(400, f"{name} is a whole node, not an actor", f"its agent is node/{found.node}")
         return found
 
     # Acting
 
-    async def act(self, order: Order, *, chaos: bool) -> Fault:
-        self.injector.check(chaos=chaos, lasts=False)
-        found = list(dict.fromkeys([await self._find(name) for name in order.targets]))
-        system, nodes = self._shell.system, self._nodes()
-        fault = targets.fault_of(order, found, len(nodes), chaos=chaos, name=system.new_id(), now_ms=system.true_ms())
-        self.injector.spare_last_copy(fault)
+    async def execute_order(self, order: Order, *, chaos: bool) -> Fault:
+        self.injector.check_fault_allowed(chaos=chaos, lasts=False)
+        found = list(dict.fromkeys([await self._resolve_target(name) for name in order.targets]))
+        system, nodes = self._shell.system, self._node_ids()
+        fault = targets.build_fault(
+            order, found, len(nodes), chaos=chaos, name=system.new_id(), now_ms=system.unskewed_now_ms()
+        )
+        self.injector.protect_last_replica(fault)
         if order.dry_run:
             return fault
         affected = {report.node for report in found}
-        if away := [node for node in affected if self.injector.outage(node) is not None]:
+        if away := [node for node in affected if self.injector.find_outage(node) is not None]:
             raise HttpError(503, f"a chaos fault already affects node {away[0]}", "`logeion chaos heal` ends it")
-        await self._spread(fault, affected)
+        await self._broadcast_fault(fault, affected)
         return fault
 
-    async def _spread(self, fault: Fault, affected: set[int]) -> None:
+    async def _broadcast_fault(self, fault: Fault, affected: set[int]) -> None:
         """The affected nodes come first, for they may refuse. This node is last if the fault may end this Node."""
         message = m.InjectFault(fault=fault, key=self._shell.system.chance.randbytes(16))
         ends_me = any(
@@ -144,40 +146,40 @@ class NodeSteering(Component):
         )
         last = {self._node} if ends_me and fault.verb not in LASTING else set()
 
-        async def inform(node: int) -> None:
-            outage = self.injector.outage(node)
+        async def notify_node(node: int) -> None:
+            outage = self.injector.find_outage(node)
             if outage is None or (outage.verb, fault.verb) == ("pause", "heal"):
                 with contextlib.suppress(HttpError):
-                    await self._ask(node, message)
+                    await self._send_request(node, message)
 
-        await asyncio.gather(*(self._ask(node, message, INJECT_S) for node in affected - last))
-        await asyncio.gather(*(inform(node) for node in self._nodes() if node not in affected))
+        await asyncio.gather(*(self._send_request(node, message, INJECT_S) for node in affected - last))
+        await asyncio.gather(*(notify_node(node) for node in self._node_ids() if node not in affected))
         if last:
             await self.injector.inject(fault, message.key)
 
     async def stop_node(self, order: NodeOrder) -> None:
-        await self._find(str(order.node))
-        await self._ask(order.node, m.StopNode(order=order), INJECT_S)
+        await self._resolve_target(str(order.node))
+        await self._send_request(order.node, m.StopNode(order=order), INJECT_S)
 
-    def _stop_here(self, order: NodeOrder) -> None:
+    def _stop_this_node(self, order: NodeOrder) -> None:
         try:
-            command = node_faults.reach_command(self._shell.spec.run_dir)
+            command = node_faults.connect_to_launcher(self._shell.spec.run_dir)
         except OSError as error:
             raise HttpError(503, f"node {self._node} is still starting, or is stopping", "try again") from error
         if order.dry_run:
             command.close()
         else:
-            self.after(ANSWER_FIRST_S, node_faults.order, command, node_faults.Stop(order.restart))
+            self.call_later(ANSWER_FIRST_S, node_faults.send_order, command, node_faults.Stop(order.restart))
 
     # Between Nodes
 
-    async def _ask(self, node: int, message: m.AnyMessage, timeout_s: float = 0.0) -> m.AnyMessage:
+    async def _send_request(self, node: int, message: m.AnyMessage, timeout_s: float = 0.0) -> m.AnyMessage:
         if node == self._node:
-            return await self._answer(message)
+            return await self._handle_request(message)
         timeout_s = timeout_s or (FENCED_S if self._is_fenced(node) else ASK_S)
         try:
             async with asyncio.timeout(timeout_s):
-                return await (await self._peers.lane(node)).request(message, timeout_s=timeout_s)
+                return await (await self._peers.wait_for_lane(node)).request(message, timeout_s=timeout_s)
         except RefusedError as error:
             raise HttpError(503, error.reason) from error
         except (OSError, LaneError) as error:
@@ -191,32 +193,32 @@ class NodeSteering(Component):
         if broker is None or not self._shell.config.cluster.voters:
             raise LaneError("it is not in the cluster")
         try:
-            return to_node(
+            return verify_peer_node(
                 node, await self._shell.system.dial_host(broker.cluster_host, broker.cluster_port, m.STEERING)
             )
         except ConnectionRefusedError as error:
             raise LaneError("connection refused") from error
 
     @handles(m.DescribeActors, m.ReadLines, m.InjectFault, m.StopNode, m.Steer, m.InjectActorFault)
-    async def _reply(self, lane: Lane, request: int, message: m.AnyMessage) -> m.AnyMessage:
+    async def _on_request(self, lane: Lane, request: int, message: m.AnyMessage) -> m.AnyMessage:
         """Another Node asks, or a test on this host."""
         try:
-            return await self._answer(message)
+            return await self._handle_request(message)
         except (HttpError, LaneError) as error:
             return m.Refused(code=InvalidRequestError.code, reason=str(error))
 
-    async def _answer(self, message: m.AnyMessage) -> m.AnyMessage:
+    async def _handle_request(self, message: m.AnyMessage) -> m.AnyMessage:
         match message:
             case m.DescribeActors():
-                return m.ActorsDescribed(tree=await self.inspector.tree(message))
+                return m.ActorsDescribed(tree=await self.inspector.actor_tree(message))
             case m.ReadLines():
-                return m.LinesRead(lines=await self.inspector.lines(message))
+                return m.LinesRead(lines=await self.inspector.read_actor_lines(message))
             case m.InjectFault():
                 await self.injector.inject(message.fault, message.key)
             case m.StopNode():
-                self._stop_here(message.order)
+                self._stop_this_node(message.order)
             case m.Steer():
-                await self.act(message.order, chaos=True)
+                await self.execute_order(message.order, chaos=True)
             case m.InjectActorFault():
                 await self.injector.inject_actor_fault(message)
             case _:

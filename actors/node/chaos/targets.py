@@ -25,7 +25,7 @@ from logeion.console.steering import (
     Target,
 )
 
-from ...kinds import OWN_PROCESS, WITH_REPLICA, ActorId, kind_of, placed
+from ...kinds import OWN_PROCESS, WITH_REPLICA, ActorId, kind_of, kinds_with_placement
 from ...metadata.image import MetadataImage, PartitionChanged
 
 NODE_OF, WORKER_OF = "node-of:", "worker-of:"
@@ -60,12 +60,12 @@ AMOUNTS = {
 }
 
 
-def searched(name: str) -> str:
+def actor_search_text(name: str) -> str:
     """A text that is part of the id of the actor with this name."""
-    return _split(name.removeprefix(NODE_OF).removeprefix(WORKER_OF))[0]
+    return _split_actor_and_node(name.removeprefix(NODE_OF).removeprefix(WORKER_OF))[0]
 
 
-def _split(name: str) -> tuple[str, int | None]:
+def _split_actor_and_node(name: str) -> tuple[str, int | None]:
     actor, at, node = name.rpartition("@")
     return (actor, int(node)) if at and is_node(node) else (name, None)
 
@@ -75,19 +75,19 @@ def is_node(name: str) -> bool:
     return name.isascii() and name.isdecimal() and len(name) <= 10
 
 
-def node_in(name: str) -> int | None:
+def parse_node_id(name: str) -> int | None:
     """The node that the name gives: by ``@``, or within the id of a process."""
-    actor, node = _split(name.removeprefix(NODE_OF).removeprefix(WORKER_OF))
+    actor, node = _split_actor_and_node(name.removeprefix(NODE_OF).removeprefix(WORKER_OF))
     parts = ActorId.parse(actor)
     number = parts.number.partition(".")[0]
-    if node is None and parts.kind in placed(*OWN_PROCESS) and is_node(number):
+    if node is None and parts.kind in kinds_with_placement(*OWN_PROCESS) and is_node(number):
         return int(number)
     return node
 
 
-def find(name: str, trees: Sequence[NodeTree], controller: int) -> Target:
+def resolve_target(name: str, trees: Sequence[NodeTree], controller: int) -> Target:
     """The target of this name, which is not the number of a node. Raises ``HttpError``."""
-    row = _actor(name.removeprefix(NODE_OF).removeprefix(WORKER_OF), trees, controller)
+    row = _find_actor(name.removeprefix(NODE_OF).removeprefix(WORKER_OF), trees, controller)
     if name.startswith(NODE_OF):
         return Target(row.node)
     if not name.startswith(WORKER_OF):
@@ -97,10 +97,10 @@ def find(name: str, trees: Sequence[NodeTree], controller: int) -> Target:
     return Target(row.node, row.parent, row.pid or 0)
 
 
-def _actor(name: str, trees: Sequence[NodeTree], controller: int) -> ActorDetail:
+def _find_actor(name: str, trees: Sequence[NodeTree], controller: int) -> ActorDetail:
     if name == "controller" and controller < 0:
         raise HttpError(503, "the metadata quorum has no leader now", "name one, such as controller/1")
-    actor, node = _split(f"controller/{controller}" if name == "controller" else name)
+    actor, node = _split_actor_and_node(f"controller/{controller}" if name == "controller" else name)
     rows = [row for tree in trees for row in tree.actors if node in (None, row.node)]
     found = [row for row in rows if row.id == actor]
     if len(found) > 1 and kind_of(actor) == "replica":
@@ -114,7 +114,7 @@ def _actor(name: str, trees: Sequence[NodeTree], controller: int) -> ActorDetail
     raise HttpError(404, f"there is no actor {name}{silent}", f"did you mean {close[0]}?" if close else LISTS)
 
 
-def fault_of(order: Order, targets: list[Target], nodes: int, *, chaos: bool, name: str, now_ms: int) -> Fault:
+def build_fault(order: Order, targets: list[Target], nodes: int, *, chaos: bool, name: str, now_ms: int) -> Fault:
     """The fault for an order with these targets, in a cluster of the given size. Raises ``HttpError``."""
     verb, whole = order.verb, sum(not target.actor for target in targets)
     if bool(targets) == (verb == "heal"):
@@ -144,7 +144,7 @@ def _check_fault_of_hosts(order: Order, targets: list[Target], nodes: int) -> No
     verb, actors = order.verb, [target.actor for target in targets if target.actor]
     if actors and verb in (*HOST_VERBS, *NETWORK_VERBS):
         raise HttpError(400, f"{verb} acts on whole nodes", f"take {NODE_OF}{actors[0]}")
-    if verb == "flip" and (len(targets) > 1 or kind_of(targets[0].actor) not in placed(WITH_REPLICA)):
+    if verb == "flip" and (len(targets) > 1 or kind_of(targets[0].actor) not in kinds_with_placement(WITH_REPLICA)):
         raise HttpError(400, "flip acts on one log", "name its actor, such as partition/orders-0 or replica/orders-0@3")
     if verb == "ring" and len(targets) < 3:
         raise HttpError(400, "a ring needs three nodes or more", "name them in the order of the ring")
@@ -161,7 +161,7 @@ def partition_of(image: MetadataImage, actor: str) -> PartitionChanged | None:
     return None if topic is None else image.partition(topic.topic_id, parts.partition)
 
 
-def last_copy(image: MetadataImage, fault: Fault, active: Iterable[Fault]) -> str:
+def find_endangered_partition(image: MetadataImage, fault: Fault, active: Iterable[Fault]) -> str:
     """A partition that this fault, with those in force, would leave without a sound replica in sync; or nothing."""
     if fault.verb not in DESTROYING:
         return ""
@@ -170,6 +170,6 @@ def last_copy(image: MetadataImage, fault: Fault, active: Iterable[Fault]) -> st
     }
     for target in fault.targets:
         for state in [partition_of(image, target.actor)] if target.actor else image.partitions_of(target.node):
-            if state is not None and not any(image.eligible(node) for node in state.isr if node not in affected):
+            if state is not None and not any(image.is_eligible(node) for node in state.isr if node not in affected):
                 return f"{image.topics[state.topic_id].name}-{state.partition}"
     return ""

@@ -18,7 +18,7 @@ from pathlib import Path
 from logeion.log.disk.files import Files
 from logeion.log.formats.names import CLEAN_SHUTDOWN
 
-from .directories import DISK, partitions
+from .directories import DISK, list_partition_dirs
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -27,7 +27,7 @@ _LIMIT = 4_096
 FEW = 32
 
 
-def take(data_dir: Path, directory_id: str, files: Files = DISK) -> bool:
+def consume_marker(data_dir: Path, directory_id: str, files: Files = DISK) -> bool:
     """Whether the stop before this start was clean. The call removes the mark, so a second call returns False."""
     path = data_dir / NAME
     try:
@@ -42,22 +42,22 @@ def take(data_dir: Path, directory_id: str, files: Files = DISK) -> bool:
     return found == directory_id
 
 
-def leave(data_dir: Path, directory_id: str, files: Files = DISK) -> None:
+def sync_and_write_marker(data_dir: Path, directory_id: str, files: Files = DISK) -> None:
     """Sync the logs that no actor has synced, and write the mark. All actors must have ended well."""
     path = data_dir / NAME
     try:
         logs = [
             partition.path
-            for partition in partitions(data_dir, files)
+            for partition in list_partition_dirs(data_dir, files)
             if not files.exists(f"{partition.path}/{CLEAN_SHUTDOWN}")
         ]
-        device = _sync_all(files, str(data_dir)) if len(logs) > FEW else None
+        device = _sync_file_system(files, str(data_dir)) if len(logs) > FEW else None
         for directory in map(str, logs):
             if device is not None and files.identity_at(directory)[0] == device:
                 # An earlier syncfs may have taken the report of an error. Each file still has its own.
-                _each(files, directory, files.check_written)
+                _for_each_file(files, directory, files.check_writeback_error)
             else:
-                _each(files, directory, files.fdatasync)
+                _for_each_file(files, directory, files.fdatasync)
                 files.sync_dir(directory)
         files.replace_file(str(path), f"{directory_id}\n".encode(), durable=True)
         files.sync_dir(str(data_dir))
@@ -65,18 +65,18 @@ def leave(data_dir: Path, directory_id: str, files: Files = DISK) -> None:
         log.warning("%s: cannot be written: %s", path, error)
 
 
-def _sync_all(files: Files, directory: str) -> int | None:
+def _sync_file_system(files: Files, directory: str) -> int | None:
     """Sync the file system of this directory. Returns its device; None if each file needs a sync of its own."""
     try:
-        if files.can_sync_all(directory):
-            files.sync_all(directory)
+        if files.can_sync_file_system(directory):
+            files.sync_file_system(directory)
             return files.identity_at(directory)[0]
     except OSError as error:
         log.warning("%s: its file system cannot be synced as a whole: %s", directory, error)
     return None
 
 
-def _each(files: Files, directory: str, call: Callable[[int], None]) -> None:
+def _for_each_file(files: Files, directory: str, call: Callable[[int], None]) -> None:
     """Call this for every file of a log."""
     for entry in files.list(directory):
         if entry.regular:

@@ -19,7 +19,7 @@ from logeion.log.disk.files import Files
 from logeion.log.disk.store import Store
 from logeion.log.formats.names import DELETED, FAILED_LOG, SET_ASIDE, STRAY, UNCOMPARED
 from logeion.log.formats.names import FAILED as SYNC_FAILED
-from logeion.log.restart.opening import topic_id_in
+from logeion.log.restart.opening import read_topic_id
 from logeion.wire.errors import StorageError
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -47,12 +47,12 @@ class Found(NamedTuple):
         return self.path.name.rpartition("-")[0]
 
 
-def put_aside(
+def rename_aside(
     data_dir: Path, topic: str, topic_id: str, partition: int, suffix: str = DELETED, files: Files = DISK
 ) -> Path | None:
     """Rename a partition's directory; None if there is none of that topic. Raises ``OSError``."""
     path = data_dir / f"{topic}-{partition}"
-    if not files.is_directory(str(path)) or (named := topic_id_in(files, str(path))) not in (topic_id, None):
+    if not files.is_directory(str(path)) or (named := read_topic_id(files, str(path))) not in (topic_id, None):
         return None
     if suffix == DELETED and named is None and not _is_empty(path, files):
         # These records may belong to a newer topic of the same name.
@@ -70,7 +70,7 @@ def put_aside(
     if suffix != DELETED and not files.exists(f"{aside}/{SYNC_FAILED}"):
         try:
             # The journal has records of other topics too, which must not outlast their deletion.
-            redo.detach(Store(files, str(aside)))
+            redo.detach_from_journals(Store(files, str(aside)))
         except StorageError as error:
             log.warning("%s keeps its journal: %s", aside, error)
     return aside
@@ -92,41 +92,41 @@ def remove(path: Path, files: Files = DISK) -> None:
         log.warning("%s: cannot be deleted: %s", path, error)
 
 
-def leftovers(data_dir: Path, files: Files = DISK) -> list[Path]:
+def list_pending_deletions(data_dir: Path, files: Files = DISK) -> list[Path]:
     """Directories that were put aside by a predecessor."""
-    paths = [data_dir / name for name in _names(data_dir, files) if name.endswith(DELETED)]
+    paths = [data_dir / name for name in _subdirectory_names(data_dir, files) if name.endswith(DELETED)]
     return [path for path in paths if files.is_directory(str(path))]
 
 
-def partitions(data_dir: Path, files: Files = DISK) -> list[Found]:
+def list_partition_dirs(data_dir: Path, files: Files = DISK) -> list[Found]:
     """All directories of partitions that name their topic's id."""
     return [
         Found(path, topic_id, partition)
-        for path, partition in _directories(data_dir, files)
-        if (topic_id := topic_id_in(files, str(path))) is not None
+        for path, partition in _scan_partition_dirs(data_dir, files)
+        if (topic_id := read_topic_id(files, str(path))) is not None
     ]
 
 
-def without_id(data_dir: Path, files: Files = DISK) -> list[Path]:
+def list_dirs_without_topic_id(data_dir: Path, files: Files = DISK) -> list[Path]:
     """The directories of partitions that may have records, and whose topic's id cannot be read."""
-    paths = [path for path, _ in _directories(data_dir, files)]
-    return [path for path in paths if topic_id_in(files, str(path)) is None and not _is_empty(path, files)]
+    paths = [path for path, _ in _scan_partition_dirs(data_dir, files)]
+    return [path for path in paths if read_topic_id(files, str(path)) is None and not _is_empty(path, files)]
 
 
-def _directories(data_dir: Path, files: Files) -> list[tuple[Path, int]]:
-    matches = [_PARTITION.fullmatch(name) for name in _names(data_dir, files) if name not in _OURS]
+def _scan_partition_dirs(data_dir: Path, files: Files) -> list[tuple[Path, int]]:
+    matches = [_PARTITION.fullmatch(name) for name in _subdirectory_names(data_dir, files) if name not in _OURS]
     return [(data_dir / match[0], int(match[2])) for match in matches if match]
 
 
-def kept(data_dir: Path, files: Files = DISK) -> dict[Path, str | None]:
+def list_set_aside_dirs(data_dir: Path, files: Files = DISK) -> dict[Path, str | None]:
     """The directories that were set aside for an operator, each with its topic's id."""
     found = {}
-    for name in _names(data_dir, files):
+    for name in _subdirectory_names(data_dir, files):
         if name.endswith(SET_ASIDE):
             named = _NAMED.search(name)
-            found[data_dir / name] = named[1] if named else topic_id_in(files, str(data_dir / name))
+            found[data_dir / name] = named[1] if named else read_topic_id(files, str(data_dir / name))
     return found
 
 
-def _names(data_dir: Path, files: Files) -> list[str]:
+def _subdirectory_names(data_dir: Path, files: Files) -> list[str]:
     return [entry.name for entry in files.list(str(data_dir)) if not entry.regular]

@@ -44,7 +44,7 @@ class Sweeper(Component):
         self._system = system
         self._data_dir = data_dir
         self._step = step
-        self._thread = system.threads(1, "directories")
+        self._thread = system.create_executor(1, "directories")
         self._going: deque[RemoveDirectory] = deque()
         self._aside: deque[Path] = deque()
         self._task: asyncio.Task[None] | None = None
@@ -56,15 +56,15 @@ class Sweeper(Component):
         self.cancel_tasks()
         self._thread.shutdown(wait=False, cancel_futures=True)
 
-    def remove(self, effect: RemoveDirectory) -> None:
+    def queue_removal(self, effect: RemoveDirectory) -> None:
         """Free the name of this directory, and remove its files later."""
         self._going.append(effect)
-        self._begin()
+        self._ensure_task_running()
 
-    async def sweep(self, node_state: NodeState) -> None:
+    async def remove_stale_directories(self, node_state: NodeState) -> None:
         """Once, at the start: remove what earlier Nodes left, and directories that do not belong on this node."""
         try:
-            found = await self._off_loop(directories.partitions, self._data_dir)
+            found = await self._run_in_thread(directories.list_partition_dirs, self._data_dir)
             foreign = [
                 directory for directory in found if (directory.topic_id, directory.partition) not in node_state.locals
             ]
@@ -82,25 +82,29 @@ class Sweeper(Component):
                 )
                 for directory in unknown
             ]
-            for effect, result in zip(going, await self._off_loop(self._put_aside, going), strict=True):
-                self._note(effect, result)
+            for effect, result in zip(going, await self._run_in_thread(self._rename_aside, going), strict=True):
+                self._on_rename_result(effect, result)
             for directory in foreign:
                 key = (directory.topic_id, directory.partition)
                 if node_state.image.partition(*key) is not None and key not in node_state.locals:
                     log.info("%s: is assigned to other nodes by now, and removed", directory.path)
                     self._step(Stray(topic_id=directory.topic_id, partition=directory.partition))
-            left = await self._off_loop(directories.leftovers, self._data_dir)
-            noted = await self._off_loop(lambda files: held.noted(Store(files, str(self._data_dir))))
-            await self._off_loop(self._forget, [key for key in noted if key not in node_state.locals])
+            left = await self._run_in_thread(directories.list_pending_deletions, self._data_dir)
+            noted = await self._run_in_thread(
+                lambda files: held.list_held_partitions(Store(files, str(self._data_dir)))
+            )
+            await self._run_in_thread(
+                self._forget_held_partitions, [key for key in noted if key not in node_state.locals]
+            )
         except (OSError, StorageError) as error:
             log.warning("%s: cannot be swept: %s", self._data_dir, error)
         else:
             self._aside.extend(left)
-            self._begin()
+            self._ensure_task_running()
             self._purge_soon(node_state)
         self.swept.set_result(None)
 
-    def committed(self, event: Committed, node_state: NodeState) -> None:
+    def on_metadata_committed(self, event: Committed, node_state: NodeState) -> None:
         """The machine has applied these records."""
         if any(isinstance(record, TopicDeleted) for record in event.records):
             self._purge_soon(node_state)
@@ -108,38 +112,38 @@ class Sweeper(Component):
     def _purge_soon(self, node_state: NodeState) -> None:
         self._purge_due = True
         if self._purging is None or self._purging.done():
-            self._purging = self.spawn(self._purge(node_state))
+            self._purging = self.spawn(self._purge_deleted_topics(node_state))
 
-    async def _purge(self, node_state: NodeState) -> None:
+    async def _purge_deleted_topics(self, node_state: NodeState) -> None:
         """Remove what was set aside of deleted topics."""
         while self._purge_due:
             await asyncio.sleep(PURGE_S)
             self._purge_due = False
             try:
-                kept = await self._off_loop(directories.kept, self._data_dir)
+                kept = await self._run_in_thread(directories.list_set_aside_dirs, self._data_dir)
             except OSError as error:
                 log.warning("%s: cannot be swept: %s", self._data_dir, error)
             else:
                 self._aside.extend(path for path, topic_id in kept.items() if topic_id in node_state.image.deleted)
-                self._begin()
+                self._ensure_task_running()
 
-    def _begin(self) -> None:
+    def _ensure_task_running(self) -> None:
         if self._task is None:
-            self._task = self.spawn(self._work())
+            self._task = self.spawn(self._process_removals())
 
-    async def _work(self) -> None:
+    async def _process_removals(self) -> None:
         while self._going or self._aside:
             if not self._going:
-                await self._off_loop(directories.remove, self._aside.popleft())
+                await self._run_in_thread(directories.remove, self._aside.popleft())
                 continue
             some = [self._going.popleft() for _ in range(min(TOGETHER, len(self._going)))]
-            for effect, result in zip(some, await self._off_loop(self._put_aside, some), strict=True):
-                self._note(effect, result)
+            for effect, result in zip(some, await self._run_in_thread(self._rename_aside, some), strict=True):
+                self._on_rename_result(effect, result)
                 failed = isinstance(result, OSError)
                 self._step(DirectoryRemoved(topic_id=effect.topic_id, partition=effect.partition, failed=failed))
         self._task = None
 
-    def _note(self, effect: RemoveDirectory, result: Path | OSError | None) -> None:
+    def _on_rename_result(self, effect: RemoveDirectory, result: Path | OSError | None) -> None:
         name = f"{effect.topic}-{effect.partition}"
         if isinstance(result, OSError):
             log.error("%s: cannot be put aside: %s", name, result)
@@ -150,24 +154,24 @@ class Sweeper(Component):
         elif result is not None:
             self._aside.append(result)
 
-    async def _off_loop(self, work: Callable[..., T], *arguments: Any) -> T:
+    async def _run_in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
         system = self._system
         return await system.loop.run_in_executor(self._thread, partial(work, *arguments, files=system.files))
 
-    def _forget(self, keys: list[Key], files: Files) -> None:
+    def _forget_held_partitions(self, keys: list[Key], files: Files) -> None:
         try:
-            held.forget(Store(files, str(self._data_dir)), keys)
+            held.remove_held_files(Store(files, str(self._data_dir)), keys)
         except StorageError as error:
             log.warning("%s", error)
 
-    def _put_aside(self, some: list[RemoveDirectory], files: Files) -> list[Path | OSError | None]:
+    def _rename_aside(self, some: list[RemoveDirectory], files: Files) -> list[Path | OSError | None]:
         # The notes go first: a note without its directory means damage.
-        self._forget([(directory.topic_id, directory.partition) for directory in some], files)
+        self._forget_held_partitions([(directory.topic_id, directory.partition) for directory in some], files)
         results: list[Path | OSError | None] = []
         for directory in some:
             suffix = STRAY if directory.stray else directories.FAILED if directory.keep else DELETED
             try:
-                aside = directories.put_aside(
+                aside = directories.rename_aside(
                     self._data_dir, directory.topic, directory.topic_id, directory.partition, suffix, files
                 )
             except OSError as error:

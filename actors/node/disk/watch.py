@@ -34,16 +34,16 @@ class DiskWatch(Component):
         self.hung: bool = False
         self._system, self._path, self._limit_s, self._needed = system, run_dir / NAME, limit_s, needed
         if limit_s:
-            self.spawn(self._watch())
+            self.spawn(self._probe_forever())
 
-    async def _watch(self) -> None:
-        loop, thread = self.loop, self._system.threads(1, NAME)
+    async def _probe_forever(self) -> None:
+        loop, thread = self.loop, self._system.create_executor(1, NAME)
         while True:
             await asyncio.sleep(PAUSE * self._limit_s)
             if not self._needed():
                 continue
             began = loop.time()
-            while await self._overdue(probe := loop.run_in_executor(thread, self._probe)):
+            while await self._probe_times_out(probe := loop.run_in_executor(thread, self._write_probe_byte)):
                 if not self.hung:
                     self.hung = True
                     log.error(
@@ -58,14 +58,14 @@ class DiskWatch(Component):
                 self.hung = False
                 log.warning("the disk answers again, after %.1f s", loop.time() - began)
 
-    async def _overdue(self, probe: asyncio.Future[None]) -> bool:
+    async def _probe_times_out(self, probe: asyncio.Future[None]) -> bool:
         for _ in range(WAITS):
             await asyncio.wait([probe], timeout=self._limit_s / WAITS)
             if probe.done():
                 return False
         return True
 
-    def _probe(self) -> None:
+    def _write_probe_byte(self) -> None:
         files = self._system.files
         # An error is an answer, too. The logs deal with a disk that is full or broken.
         with contextlib.suppress(OSError):

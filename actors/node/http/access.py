@@ -7,24 +7,24 @@ import os
 import socket
 from pathlib import Path
 
-from logeion.addresses import canonical, is_loopback
+from logeion.addresses import canonical_host, is_loopback
 from logeion.console import tokens
-from logeion.console.access import Guard, host_in
+from logeion.console.access import Guard, parse_host_header
 from logeion.wire.errors import ConfigError
 
 from ...lanes.cluster_port import load_secret
-from ...settings.addresses import is_any, parse_address, show_address
+from ...settings.addresses import format_address, is_wildcard_host, parse_address
 from ...settings.config import Config
 
 log: logging.Logger = logging.getLogger(__name__)
 
 
-def shared_token(config: Config) -> str:
+def configured_admin_token(config: Config) -> str:
     """The admin token that the settings determine; empty if the node draws its own. Raises ``ConfigError``."""
     name = config.http.token_file
     if not name:
-        return tokens.derived(load_secret(config), tokens.ADMIN) if config.cluster.secret_file else ""
-    token = tokens.read(Path(name))
+        return tokens.derive_token(load_secret(config), tokens.ADMIN) if config.cluster.secret_file else ""
+    token = tokens.read_token_file(Path(name))
     if not token:
         raise ConfigError(
             f"http.token_file {name} cannot be read, or does not hold 16 to 512 letters and digits; to make one: "
@@ -35,9 +35,9 @@ def shared_token(config: Config) -> str:
 
 def open_guard(config: Config, data_dir: Path) -> Guard:
     """The node's guard. Also writes the tokens into the data directory. Raises ``ConfigError``."""
-    token = shared_token(config) or tokens.read(data_dir / tokens.ADMIN) or os.urandom(16).hex()
+    token = configured_admin_token(config) or tokens.read_token_file(data_dir / tokens.ADMIN) or os.urandom(16).hex()
     try:
-        tokens.keep(data_dir, token)
+        tokens.write_token_files(data_dir, token)
     except OSError as error:
         # A node on a full disk still serves.
         log.warning("the admin token cannot be written: %s", error)
@@ -45,14 +45,16 @@ def open_guard(config: Config, data_dir: Path) -> Guard:
     advertised = [parse_address(address, 0)[0] for address in addresses if address]
     return Guard(
         token=token,
-        read_token=tokens.derived(token.encode(), tokens.READ),
+        read_token=tokens.derive_token(token.encode(), tokens.READ),
         private=config.http.private,
-        open_records=not _secured(config) and all(map(is_loopback, config.http.bind)),
-        hosts=frozenset([*map(host_in, config.http.hosts), *map(canonical, (*advertised, socket.gethostname()))]),
+        open_records=not _requires_auth(config) and all(map(is_loopback, config.http.bind)),
+        hosts=frozenset(
+            [*map(parse_host_header, config.http.hosts), *map(canonical_host, (*advertised, socket.gethostname()))]
+        ),
     )
 
 
-def _secured(config: Config) -> bool:
+def _requires_auth(config: Config) -> bool:
     """Whether a Kafka client may need credentials or a permission to read records."""
     return config.acls.enabled or any(listener.protocol != "PLAINTEXT" for listener in config.listeners.all())
 
@@ -61,10 +63,10 @@ def console_address(config: Config, admin: str) -> str:
     """The address of the console for a browser on this host; ``admin`` is the bound address."""
     host, port = parse_address(admin.rpartition("//")[2], 0)
     scheme = "https" if config.http.cert_file else "http"
-    return f"{scheme}://{show_address('localhost' if is_any(host) else host, port)}"
+    return f"{scheme}://{format_address('localhost' if is_wildcard_host(host) else host, port)}"
 
 
-def with_token(address: str, token_file: str) -> str:
+def url_with_token(address: str, token_file: str) -> str:
     """The console's address with the token. A browser sends the part behind ``#`` to no server."""
-    token = tokens.read(Path(token_file))
+    token = tokens.read_token_file(Path(token_file))
     return f"{address}/#token={token}" if token else address

@@ -58,11 +58,17 @@ class AdminApi:
         self._parts = (monitor, users, schemas)
         self._kafka: Kafka | None = None
         self.routes: list[Route] = [
-            Route(path, need, partial(self._answer, name), for_users=True, body_max=_BODIES_MAX.get(path, BODY_MAX))
+            Route(
+                path,
+                need,
+                partial(self._dispatch_route, name),
+                for_users=True,
+                body_max=_BODIES_MAX.get(path, BODY_MAX),
+            )
             for path, need, name in _ROUTES
         ]
 
-    async def _answer(self, name: str, call: Call) -> object:
+    async def _dispatch_route(self, name: str, call: Call) -> object:
         module, _, function = name.partition(".")
         # A thread does the imports, so that Node's heartbeats go on.
         answer = getattr(await asyncio.to_thread(importlib.import_module, f"{_FOLDER}.{module}"), function)

@@ -11,7 +11,7 @@ from typing import Any
 
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from logeion.host import prepare_stream
+from logeion.host import configure_stream_socket
 
 from ...lanes.alarm import Alarm
 
@@ -31,45 +31,45 @@ class HttpConnection(H11Protocol):
             waiting = [
                 connection
                 for connection in self.connections
-                if isinstance(connection, HttpConnection) and connection._waits()
+                if isinstance(connection, HttpConnection) and connection._is_waiting_for_client()
             ]
             if waiting:
-                min(waiting, key=lambda connection: connection._since)._end()
+                min(waiting, key=lambda connection: connection._since)._abort()
         # Otherwise an answer's body waits 40 ms for the acknowledgement of its head.
         with contextlib.suppress(OSError):
-            prepare_stream(transport.get_extra_info("socket"), 0)
+            configure_stream_socket(transport.get_extra_info("socket"), 0)
         super().connection_made(transport)
-        self._alarm = Alarm(self.loop, self._look)
-        self._wait_anew()
+        self._alarm = Alarm(self.loop, self._on_idle_timer)
+        self._reset_idle_timer()
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
         self._alarm.close()
 
     def on_response_complete(self) -> None:
-        self._wait_anew()
+        self._reset_idle_timer()
         super().on_response_complete()
 
     def resume_writing(self) -> None:
-        self._wait_anew()
+        self._reset_idle_timer()
         super().resume_writing()
 
-    def _waits(self) -> bool:
+    def _is_waiting_for_client(self) -> bool:
         """Whether the next step is the client's."""
         return not self.cycle or self.cycle.response_complete or self.flow.write_paused
 
-    def _wait_anew(self) -> None:
+    def _reset_idle_timer(self) -> None:
         self._alarm.cancel()
         if self in self.connections:
             self._since, self._unsent = self.loop.time(), self.transport.get_write_buffer_size()
             self._alarm.set(self._since + IDLE_S)
 
-    def _look(self) -> None:
-        if self._waits() and self.transport.get_write_buffer_size() == self._unsent:
-            self._end()
+    def _on_idle_timer(self) -> None:
+        if self._is_waiting_for_client() and self.transport.get_write_buffer_size() == self._unsent:
+            self._abort()
         else:
-            self._wait_anew()
+            self._reset_idle_timer()
 
-    def _end(self) -> None:
+    def _abort(self) -> None:
         self.connections.discard(self)
         self.transport.abort()

@@ -7,7 +7,7 @@ import asyncio
 import msgspec
 
 from logeion.console.access import Need
-from logeion.console.host_facts import host_facts
+from logeion.console.host_facts import collect_host_facts
 from logeion.console.routes import Call, Route
 
 from ...settings.config import Config
@@ -16,13 +16,13 @@ from ...settings.config import Config
 def host_routes(config: Config) -> list[Route]:
     """``/api/host`` and ``/api/settings``."""
 
-    async def host(call: Call) -> object:
-        return await asyncio.to_thread(host_facts, config.node.data_dir, config.cert_files())
+    async def get_host_facts(call: Call) -> object:
+        return await asyncio.to_thread(collect_host_facts, config.node.data_dir, config.cert_files())
 
-    async def settings(call: Call) -> object:
+    async def get_settings(call: Call) -> object:
         # Secrets stand in files, of which the settings have only the names. But an address can hold a key.
         shown = msgspec.to_builtins(config)
         shown["sasl"]["jwks_url"] = config.sasl.jwks_url and "(hidden)"
         return shown
 
-    return [Route("/api/host", Need.RECORDS, host), Route("/api/settings", Need.RECORDS, settings)]
+    return [Route("/api/host", Need.RECORDS, get_host_facts), Route("/api/settings", Need.RECORDS, get_settings)]

@@ -68,33 +68,35 @@ class LoginsApi:
         return Passwords(self._config.sasl.users_file)
 
     @cached_property
-    def _thread(self) -> Executor:
-        return self._system.threads(1, "logins")
+    def _executor(self) -> Executor:
+        return self._system.create_executor(1, "logins")
 
-    def _find(self, token: str) -> Login | None:
+    def _find_valid_login(self, token: str) -> Login | None:
         login = self._logins.find(token, self._system.loop.time())
-        if login is not None and login.stamp != self._passwords.stamp(self._monitor.node_state.image, login.user):
-            self._logins.end(token)
+        if login is not None and login.stamp != self._passwords.credential_fingerprint(
+            self._monitor.node_state.image, login.user
+        ):
+            self._logins.remove(token)
             return None
         return login
 
     def user_of(self, login: str) -> str:
-        found = self._find(login)
+        found = self._find_valid_login(login)
         return found.user if found else ""
 
-    def access(self, caller: Caller) -> dict[str, object]:
-        login = self._find(caller.login) if caller.user else None
+    def access_info(self, caller: Caller) -> dict[str, object]:
+        login = self._find_valid_login(caller.login) if caller.user else None
         return {
             "user": login and login.user,
             "expires_ms": login and self._expires_ms(login),
             "ended": bool(caller.login) and login is None,
             "login": bool(self._mechanisms) and not caller.exposure,
             "no_login": caller.exposure if self._mechanisms else "",
-            "may": self._rights.on_cluster(caller),
+            "may": self._rights.allowed_cluster_actions(caller),
         }
 
     def _expires_ms(self, login: Login) -> int:
-        return self._system.true_ms() + round((login.until - self._system.loop.time()) * 1000)
+        return self._system.unskewed_now_ms() + round((login.until - self._system.loop.time()) * 1000)
 
     async def _login(self, call: Call) -> object:
         host, source, loop = call.caller.host, call.caller.source, self._system.loop
@@ -103,41 +105,44 @@ class LoginsApi:
             raise HttpError(403, "users cannot log in at this node", hint)
         if call.caller.exposure:
             raise HttpError(403, call.caller.exposure)
-        given = call.body(Credentials)
+        given = call.parse_body(Credentials)
         if self._checks >= CHECKS_MAX or not self._monitor.node_state.caught_up:
             raise HttpError(503, "this node cannot check a password now", "try again")
-        if wait_s := self._attempts.begin(source, given.user, loop.time()):
+        if wait_s := self._attempts.admit_or_delay(source, given.user, loop.time()):
             raise HttpError(429, f"too many logins have failed: wait {math.ceil(wait_s)} s")
-        stamp = await self._check(given)
+        stamp = await self._verify_password(given)
         if stamp is None:
-            if self._log_limit.due(source, "login"):
+            if self._log_limit.should_log(source, "login"):
                 log.warning("a login to the console from %s has failed for the user %r", source, given.user[:80])
             await asyncio.sleep(REFUSAL_DELAY_S)
             raise HttpError(401, "the user is unknown or the password is wrong")
-        self._attempts.succeeded(source, given.user)
+        self._attempts.on_login_succeeded(source, given.user)
         token = LOGIN + secrets.token_urlsafe(32)
         login = Login(given.user, stamp, loop.time() + self._config.http.login_ms / 1000)
-        self._logins.begin(token, login, loop.time())
-        self._monitor.chronicle.act("info", "login", given.user, host, "has logged in")
+        self._logins.add(token, login, loop.time())
+        self._monitor.chronicle.record_user_action("info", "login", given.user, host, "has logged in")
         return {"token": token, "user": given.user, "expires_ms": self._expires_ms(login)}
 
-    async def _check(self, given: Credentials) -> bytes | None:
+    async def _verify_password(self, given: Credentials) -> bytes | None:
         """The stamp of the password, if the password is right."""
         image, user = self._monitor.node_state.image, given.user
         offered = list(scram.HASHES) if "PLAIN" in self._mechanisms else self._mechanisms
         mechanism = next((name for name in offered if image.security.credential(user, name)), offered[0])
         try:
-            account, stamp = self._passwords.account(image, user, mechanism), self._passwords.stamp(image, user)
+            account, stamp = (
+                self._passwords.find_account(image, user, mechanism),
+                self._passwords.credential_fingerprint(image, user),
+            )
         except ConfigError as error:
             log.error("no user can log in to the console: %s", error)
             raise HttpError(503, "this node cannot read its users", "look into its log") from error
         self._checks += 1
         try:
-            right = await self._system.loop.run_in_executor(self._thread, account.accepts, given.password)
+            right = await self._system.loop.run_in_executor(self._executor, account.verify_password, given.password)
         finally:
             self._checks -= 1
         return stamp if right else None
 
     async def _logout(self, call: Call) -> object:
-        self._logins.end(call.caller.login)
+        self._logins.remove(call.caller.login)
         return {}

@@ -6,7 +6,7 @@ from starlette.applications import Starlette
 
 from logeion.console import files
 from logeion.console.access import Guard
-from logeion.console.app import console
+from logeion.console.app import create_app
 from logeion.console.steering_routes import steering_routes
 
 from ..monitor.attention_api import AttentionApi
@@ -19,7 +19,7 @@ from ..monitor.producers_api import ProducersApi
 from ..monitor.queues_api import QueuesApi
 from ..monitor.records_api import RecordsApi
 from ..monitor.schemas_api import SchemasApi
-from ..monitor.transactions_api import TransactionsApi, late_ms
+from ..monitor.transactions_api import TransactionsApi, hanging_threshold_ms
 from ..monitor.user_rights import UserRights
 from .admin_routes import AdminApi
 from .host_routes import host_routes
@@ -27,9 +27,9 @@ from .logins import LoginsApi
 from .view import NodeView
 
 
-def application(node: NodeView, guard: Guard) -> Starlette:
+def build_application(node: NodeView, guard: Guard) -> Starlette:
     """All routes of this node, behind the guard."""
-    monitor, late = node.monitor, late_ms(node.config)
+    monitor, late = node.monitor, hanging_threshold_ms(node.config)
     users = UserRights(node.config, monitor.node_state, monitor.peers.system.loop.time)
     logins = LoginsApi(monitor, users, node.config)
     cluster = ClusterApi(monitor, users)
@@ -46,4 +46,4 @@ def application(node: NodeView, guard: Guard) -> Starlette:
     routes += steering_routes(node.steering)
     routes += host_routes(node.config)
     measured = Measured(monitor, node.steering.inspector, late, node.config)
-    return console(node, guard, routes, measured.metrics, logins)
+    return create_app(node, guard, routes, measured.metrics, logins)

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from ...lanes.bind import bind
-from ...settings.addresses import show_address
+from ...settings.addresses import format_address
 from .tls import HttpsAcceptor
 
 if TYPE_CHECKING:
@@ -51,9 +51,11 @@ class HttpPort:
     @property
     def addresses(self) -> list[str]:
         """``host:port`` of each socket."""
-        return [show_address(*bound.getsockname()[:2]) for bound in self._sockets]
+        return [format_address(*bound.getsockname()[:2]) for bound in self._sockets]
 
-    async def answer(self, application: Callable[..., Awaitable[None]], connection: type[HttpConnection]) -> None:
+    async def start_serving(
+        self, application: Callable[..., Awaitable[None]], connection: type[HttpConnection]
+    ) -> None:
         """Answer requests from now on, in the running loop."""
         import uvicorn
 
@@ -98,25 +100,27 @@ class HttpPort:
 class AdminPort(HttpPort):
     """The port of the admin HTTP."""
 
-    def when_asked(self, loop: asyncio.AbstractEventLoop, serve: Callable[[], None]) -> None:
+    def defer_until_first_client(self, loop: asyncio.AbstractEventLoop, serve: Callable[[], None]) -> None:
         """Call ``serve`` at the first connection."""
 
-        def asked() -> None:
+        def on_first_connection() -> None:
             for bound in self._sockets:
                 loop.remove_reader(bound)
             serve()
 
         for bound in self._sockets:
-            loop.add_reader(bound, asked)
+            loop.add_reader(bound, on_first_connection)
 
     async def serve(self, node: NodeView, guard: Guard) -> None:
         """Answer requests from now on, in the running loop."""
         # A thread does the imports, so that Node's heartbeats go on.
         for module in (f"{__package__}.connections", f"{__package__}.routes"):
             await asyncio.to_thread(importlib.import_module, module)
-        from logeion.console.prefix import under
+        from logeion.console.prefix import mount_under_prefix
 
         from .connections import HttpConnection
-        from .routes import application
+        from .routes import build_application
 
-        await self.answer(under(node.config.http.prefix, application(node, guard)), HttpConnection)
+        await self.start_serving(
+            mount_under_prefix(node.config.http.prefix, build_application(node, guard)), HttpConnection
+        )

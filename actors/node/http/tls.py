@@ -37,7 +37,7 @@ class HttpsAcceptor(Component):
 
     def _accept(self, bound: socket.socket) -> None:
         self.loop.remove_reader(bound)
-        self.after(PAUSE_S, self._listen, bound)
+        self.call_later(PAUSE_S, self._listen, bound)
         try:
             sock, _ = bound.accept()
         except OSError:
@@ -46,9 +46,9 @@ class HttpsAcceptor(Component):
         handshakes = [task for task in self.tasks if not task.cancelling()]
         if len(handshakes) >= HANDSHAKES_MAX:
             handshakes[0].cancel()
-        self.spawn(self._secure(sock))
+        self.spawn(self._run_handshake(sock))
 
-    async def _secure(self, sock: socket.socket) -> None:
+    async def _run_handshake(self, sock: socket.socket) -> None:
         with contextlib.suppress(OSError):
             await self.loop.connect_accepted_socket(
                 self._protocol, sock, ssl=self._context, ssl_handshake_timeout=HANDSHAKE_S

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from logeion.console.time_slices import mapped
+from logeion.console.time_slices import map_in_time_slices
 from logeion.console.view import ActorRow, ClusterRow, Metric
 from logeion.wire.receipts import is_receipt
 
@@ -14,12 +14,12 @@ from ...settings.config import Config
 from ..chaos.steering import NodeSteering
 from ..machine.figures import cluster_metrics, cluster_row, node_metrics
 from ..machine.machine import NodeMachine
-from ..machine.readiness import voter_lag
+from ..machine.readiness import voter_lag_reasons
 from ..monitor.mirror_figures import describe_all, mirror_metrics
 from ..monitor.offset_samples import offset_metrics, progress_metrics, queue_metrics
 from ..monitor.service import Monitor
 from ..monitor.tier_figures import gather_tiers, tier_metrics
-from ..monitor.verdicts import judge_group
+from ..monitor.verdicts import assess_group_progress
 from ..repair.service import Repairs
 
 # Long enough for an election, and shorter than the timeout of the generated probe.
@@ -37,33 +37,33 @@ class NodeView:
         self.node: int = machine.state.node
 
     def actors(self) -> list[ActorRow]:
-        return self.steering.inspector.rows()
+        return self.steering.inspector.list_actor_rows()
 
-    def unready(self) -> list[str]:
-        return self._machine.readiness.reasons()
+    def not_ready_reasons(self) -> list[str]:
+        return self._machine.readiness.not_ready_reasons()
 
-    async def out_of_sync(self) -> list[str]:
-        if reasons := self._machine.readiness.out_of_sync():
+    async def out_of_sync_reasons(self) -> list[str]:
+        if reasons := self._machine.readiness.out_of_sync_reasons():
             return reasons
         if self.config.registry.on and not self.steering.inspector.is_running(f"registry/{self.node}"):
             return ["the schema registry is not running"]
         applied = self._state.applied
         try:
             async with asyncio.timeout(QUORUM_S):
-                return voter_lag(self.node, applied, await self._quorum())
+                return voter_lag_reasons(self.node, applied, await self._describe_quorum())
         except TimeoutError:
             return ["no leader of the metadata quorum answers"]
 
-    async def _quorum(self) -> QuorumDescribed:
+    async def _describe_quorum(self) -> QuorumDescribed:
         """Asks until a leader answers: a question is lost when the leader changes."""
-        ask = self.monitor.peers.ask
+        ask = self.monitor.peers.request
         while True:
             try:
                 return await ask(self.node, "controller", DescribeQuorum(), QuorumDescribed, QUORUM_S)
             except LaneError:
                 await asyncio.sleep(ASK_AGAIN_S)
 
-    def cluster(self) -> ClusterRow:
+    def cluster_state(self) -> ClusterRow:
         return cluster_row(self._state.image, self._state.quorum_leader)
 
     def metrics(self) -> list[Metric]:
@@ -76,12 +76,14 @@ class NodeView:
     async def offset_metrics(self) -> list[Metric]:
         offsets, backlogs, mirrors, tiers = await asyncio.gather(
             self.monitor.offsets.gather(),
-            self.monitor.offsets.backlogs(),
+            self.monitor.offsets.gather_backlogs(),
             describe_all(self.monitor),
             gather_tiers(self.monitor.peers),
         )
         image = self._state.image
-        groups = (group for group in offsets.select_detailed() if not is_receipt(group.group))
-        verdicts = await mapped(lambda group: (group.group, judge_group(image, offsets, group)), groups)
+        groups = (group for group in offsets.groups_to_detail() if not is_receipt(group.group))
+        verdicts = await map_in_time_slices(
+            lambda group: (group.group, assess_group_progress(image, offsets, group)), groups
+        )
         found = offset_metrics(image, offsets) + progress_metrics(verdicts) + queue_metrics(image, backlogs)
         return found + mirror_metrics(mirrors) + tier_metrics(image, tiers)

@@ -28,21 +28,21 @@ class Balance:
         self._loads: dict[str, tuple[float, float]] = {}
         self._moved_at = float("-inf")
 
-    def load(self, worker: str, now: float) -> float:
+    def cpu_load(self, worker: str, now: float) -> float:
         """The share of a core that this worker uses."""
         load, at = self._loads.get(worker, (0.0, now))
         return load if now < at + FRESH_S else 0.0
 
-    def weight(self, worker: str, actors: int, now: float) -> float:
+    def placement_weight(self, worker: str, actors: int, now: float) -> float:
         """How much a worker with this number of actors has to do."""
-        return actors + CORE_ACTORS * self.load(worker, now)
+        return actors + CORE_ACTORS * self.cpu_load(worker, now)
 
-    def reported(self, worker: str, report: m.WorkerBusy, others: Iterable[str], now: float) -> str | None:
+    def on_load_report(self, worker: str, report: m.WorkerBusy, others: Iterable[str], now: float) -> str | None:
         """Take a worker's report. Returns the leader that should move to one of the ``others``, if any."""
         self._loads[worker] = (report.load, now)
         if report.load < BUSY or now < self._moved_at + REST_S:
             return None
-        gap = report.load - min((self.load(other, now) for other in others), default=report.load)
+        gap = report.load - min((self.cpu_load(other, now) for other in others), default=report.load)
         gain, leader = max(((min(load, gap - load), actor) for actor, load in report.leaders.items()), default=(0, ""))
         if gain < GAIN:
             return None

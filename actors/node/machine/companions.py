@@ -14,7 +14,7 @@ from collections import Counter, OrderedDict
 
 from ... import messages as m
 from ...deadlines import Deadlines
-from ...kinds import BESIDE_LEADER, FOR_SHARE_GROUP, KINDS, ON_DEMAND, ActorId, placed
+from ...kinds import BESIDE_LEADER, FOR_SHARE_GROUP, KINDS, ON_DEMAND, ActorId, kinds_with_placement
 from ...messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
 from ...metadata.features import writes_kafka_format
 from ...metadata.image import Key
@@ -25,7 +25,7 @@ from .outbox import Outbox
 from .state import NodeState
 from .workers import Workers
 
-COMPANIONS = placed(BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP)
+COMPANIONS = kinds_with_placement(BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP)
 TOPICS = frozenset(KINDS[kind].topic for kind in COMPANIONS)
 LIMIT = "groups.coordinators_max"
 # The default for Queues. It does not grow with the memory, because each Queue keeps files open.
@@ -46,7 +46,7 @@ class Companion(Failures, kw_only=True):
     hurried: bool = False
 
     @property
-    def rank(self) -> int:
+    def start_priority(self) -> int:
         """Its place in the order of starts."""
         if KINDS[self.id.kind].placement is BESIDE_LEADER:
             return STANDING
@@ -68,7 +68,7 @@ class Companions(Owner):
         self.coordinators_max = coordinators_max
         self.queues_max = queues_max
         self.all: dict[str, Companion] = {}
-        self.actors: ActorTable = ActorTable(self, outbox, workers.stop, {})
+        self.actors: ActorTable = ActorTable(self, outbox, workers.stop_actor, {})
         self._waiting: dict[int, OrderedDict[str, None]] = {rank: OrderedDict() for rank in (STANDING, HURRIED, OTHER)}
         # Thousands of Coordinators may come and go within a minute. So no start or exit looks at all companions.
         self.retries: Deadlines[Companion] = Deadlines(lambda companion: companion.retry_at)
@@ -79,10 +79,10 @@ class Companions(Owner):
 
     # The companions that should run
 
-    def want(self, asker: str, wish: m.EnsureCoordinator | m.EnsureQueue, now: float) -> None:
+    def ensure_running(self, asker: str, wish: m.EnsureCoordinator | m.EnsureQueue, now: float) -> None:
         """Have a group's Coordinator run. ``asker`` is told at once if it runs already, else all gateways later."""
         if isinstance(wish, m.EnsureQueue):
-            self._want_queue(asker, wish)
+            self._ensure_queue(asker, wish)
             return
         name = str(ActorId(COORDINATOR, group=wish.group))
         companion = self.all.get(name)
@@ -95,21 +95,21 @@ class Companions(Owner):
                 stopped = m.CoordinatorStopped(group=wish.group, incarnation=0, cause=cause)
                 self._outbox.emit(ToGateways(message=stopped, actor=asker))
                 return
-            companion = self._of(name)
+            companion = self._get_or_add_companion(name)
             companion.upkeep = wish.upkeep
         companion.key = (wish.topic_id, wish.partition)
         companion.wanted = True
         companion.upkeep = companion.upkeep and wish.upkeep
         actor = self.actors.all.get(name)
         if actor is not None and actor.state == "running":
-            self._tell_running(companion, actor, asker)
+            self._notify_running(companion, actor, asker)
             return
         companion.hurried = companion.hurried or not wish.upkeep
         if companion.offline:
-            self._tell_stopped(companion, 0, asker)
-        self._try(companion)
+            self._notify_stopped(companion, 0, asker)
+        self._queue_start_if_allowed(companion)
 
-    def _want_queue(self, asker: str, wish: m.EnsureQueue) -> None:
+    def _ensure_queue(self, asker: str, wish: m.EnsureQueue) -> None:
         """Have a Queue run. The gateway dials it, and repeats its wish."""
         key, image = (wish.topic_id, wish.partition), self._state.image
         topic, partition = image.topic_by_id(wish.topic_id), image.partition(*key)
@@ -120,11 +120,11 @@ class Companions(Owner):
             cause = f"{count} queues run on this node ({LIMIT})"
             self._report_limit(f"{count:,} pairs of a queue and a partition are in use", wish.group)
         else:
-            companion = self._of(actor)
+            companion = self._get_or_add_companion(actor)
             companion.key, companion.wanted = key, True
             companion.hurried = actor not in self.actors.all
             self._shared.add(key)
-            self._try(companion)
+            self._queue_start_if_allowed(companion)
             cause = companion.cause if companion.offline else ""
         if cause:
             refused = m.QueueRefused(group=wish.group, topic_id=wish.topic_id, partition=wish.partition, cause=cause)
@@ -133,7 +133,7 @@ class Companions(Owner):
     def _report_limit(self, in_use: str, group: str) -> None:
         self._outbox.emit(m.LimitReached(setting=LIMIT, cause=f"{in_use}, so {group[:200]!r} cannot start"))
 
-    def follow(self, key: Key, now: float, only: Companion | None = None) -> None:
+    def on_leader_changed(self, key: Key, now: float, only: Companion | None = None) -> None:
         """The leader of this partition has come, gone or changed its epoch. Or ``only`` this companion has changed."""
         topic = self._state.image.topic_by_id(key[0])
         if topic is not None and topic.name not in TOPICS and key not in self._shared:
@@ -143,9 +143,9 @@ class Companions(Owner):
         if not here:
             self._shared.discard(key)
         elif topic is not None:
-            for kind in placed(BESIDE_LEADER):
+            for kind in kinds_with_placement(BESIDE_LEADER):
                 if KINDS[kind].topic == topic.name:
-                    standing = self._of(str(ActorId(kind, f"{topic.name}-{key[1]}")))
+                    standing = self._get_or_add_companion(str(ActorId(kind, f"{topic.name}-{key[1]}")))
                     # The leadership may have come back before the earlier companion has ended.
                     standing.key, standing.wanted = key, True
         companions = [only] if only else [companion for companion in self.all.values() if companion.key == key]
@@ -155,30 +155,30 @@ class Companions(Owner):
             actor = self.actors.all.get(companion.actor)
             if actor is None:
                 if companion.wanted:
-                    self._try(companion)
+                    self._queue_start_if_allowed(companion)
                 else:
                     self._drop(companion)
             elif (
                 actor.epoch is not None and actor.state != "stopping" and (not here or epoch not in (None, actor.epoch))
             ):
                 self.actors.stop(actor, now, force=True, reason="its leader epoch is over")
-                self._tell_stopped(companion, actor.incarnation)
+                self._notify_stopped(companion, actor.incarnation)
         if epoch is not None:
             for companion in companions:
-                self._try(companion)
+                self._queue_start_if_allowed(companion)
 
-    def _try(self, companion: Companion) -> None:
+    def _queue_start_if_allowed(self, companion: Companion) -> None:
         """Queue this companion's start, if the companion may start now."""
         if companion.retry_at is None and self._can_start(companion):
             if companion.hurried:
                 self._waiting[OTHER].pop(companion.actor, None)
-            self._waiting[companion.rank][companion.actor] = None
+            self._waiting[companion.start_priority][companion.actor] = None
 
     def _can_start(self, companion: Companion) -> bool:
         if not companion.wanted or companion.actor in self.actors.all or companion.key is None:
             return False
         epoch = self._state.serving_epoch(companion.key)
-        if not self._state.settled or epoch is None:
+        if not self._state.can_reconcile or epoch is None:
             return False
         if companion.id.kind != COORDINATOR:
             return True
@@ -186,7 +186,7 @@ class Companions(Owner):
         index = self.actors.all.get(str(ActorId("index", f"{KINDS[COORDINATOR].topic}-{companion.key[1]}")))
         return index is not None and index.state == "running" and index.epoch == epoch
 
-    def pump(self, room: int, now: float) -> None:
+    def start_waiting(self, room: int, now: float) -> None:
         """Start at most ``room`` of the waiting companions.
 
         Standing companions need no room: the Coordinators and Queues that have taken it all may be waiting for them.
@@ -217,8 +217,8 @@ class Companions(Owner):
             group=companion.id.group,
             restarts=companion.restarts,
         )
-        self.actors.asked(RunningActor.of(start), now)
-        self._workers.start(start, now)
+        self.actors.on_start_requested(RunningActor.from_start(start), now)
+        self._workers.start_actor(start, now)
         companion.upkeep = False
 
     def _drop(self, companion: Companion) -> None:
@@ -230,7 +230,7 @@ class Companions(Owner):
 
     # The companions that run
 
-    def _of(self, actor: str) -> Companion:
+    def _get_or_add_companion(self, actor: str) -> Companion:
         """The companion of this id. An actor that an earlier Node has started names its partition by ``Hello``."""
         if actor not in self.all:
             parts = ActorId.parse(actor)
@@ -238,34 +238,34 @@ class Companions(Owner):
             self._counts[parts.kind] += 1
         return self.all[actor]
 
-    def listed(self) -> None:
+    def on_actors_listed(self) -> None:
         """The Supervisor's list has come: the missing companions may start."""
         for companion in list(self.all.values()):
-            self._try(companion)
+            self._queue_start_if_allowed(companion)
 
     def on_exited(self, actor: RunningActor, event: m.ActorExited, now: float) -> None:
         """A companion is gone."""
-        companion = self._of(actor.name)
+        companion = self._get_or_add_companion(actor.name)
         if actor.state != "stopping":
-            companion.note_exit(actor, event, now)
-        self._tell_stopped(companion, actor.incarnation)
+            companion.record_exit(actor, event, now)
+        self._notify_stopped(companion, actor.incarnation)
         if companion.wanted and companion.key is not None:
-            self._try(companion)
+            self._queue_start_if_allowed(companion)
         else:
             self._drop(companion)
 
-    def on_greeted(self, actor: RunningActor, now: float) -> None:
+    def on_actor_connected(self, actor: RunningActor, now: float) -> None:
         """A companion has connected (again)."""
         if actor.topic_id is not None and actor.partition is not None:
-            companion, key = self._of(actor.name), (actor.topic_id, actor.partition)
+            companion, key = self._get_or_add_companion(actor.name), (actor.topic_id, actor.partition)
             is_known, companion.key = companion.key == key and companion.group is not None, key
             if companion.id.kind == QUEUE:
                 self._shared.add(key)
-            self.follow(key, now, companion if is_known else None)
+            self.on_leader_changed(key, now, companion if is_known else None)
 
-    def on_reported(self, actor: RunningActor, change: m.StateChanged, now: float) -> None:
+    def on_state_reported(self, actor: RunningActor, change: m.StateChanged, now: float) -> None:
         """A companion reports its state."""
-        companion = self._of(actor.name)
+        companion = self._get_or_add_companion(actor.name)
         if change.state == "failed":
             companion.cause = change.cause
         elif actor.state == "stopping":
@@ -273,16 +273,16 @@ class Companions(Owner):
         elif change.state == "stopping" and change.cause == IDLE:
             # Any later request for the group starts a new Coordinator.
             companion.wanted = False
-            self.actors.ends(actor, now)
-            self._tell_stopped(companion, actor.incarnation)
+            self.actors.on_actor_stopping(actor, now)
+            self._notify_stopped(companion, actor.incarnation)
         elif change.state == "running":
-            companion.note_running()
+            companion.clear_failures()
             companion.hurried = False
-            self._tell_running(companion, actor)
+            self._notify_running(companion, actor)
             if companion.id.kind == "index" and companion.key is not None:
-                self.follow(companion.key, now)
+                self.on_leader_changed(companion.key, now)
 
-    def on_late(self, actor: RunningActor, now: float) -> None:
+    def on_actor_timeout(self, actor: RunningActor, now: float) -> None:
         """Kill a companion that starts too slowly, unless it has connected.
 
         A connected companion is reading a long log, and pings would find a hang.
@@ -290,15 +290,15 @@ class Companions(Owner):
         if actor.state == "starting" and not actor.connected:
             self.actors.stop(actor, now, force=True, reason="it did not start in time")
 
-    def greeted_gateway(self, gateway: str) -> None:
+    def on_gateway_connected(self, gateway: str) -> None:
         """Tell a new gateway which companions run."""
         for actor in self.actors.all.values():
             if actor.state == "running":
-                self._tell_running(self._of(actor.name), actor, gateway)
+                self._notify_running(self._get_or_add_companion(actor.name), actor, gateway)
 
     # Node tells the gateways of the actors of groups. Gateways of all hosts find other companions by the metadata.
 
-    def _tell_running(self, companion: Companion, actor: RunningActor, gateway: str | None = None) -> None:
+    def _notify_running(self, companion: Companion, actor: RunningActor, gateway: str | None = None) -> None:
         """Tell this gateway, or all gateways, that the companion runs."""
         topic_id, partition, epoch = actor.topic_id, actor.partition, actor.epoch
         if topic_id is None or partition is None or epoch is None:
@@ -314,7 +314,7 @@ class Companions(Owner):
             return
         self._outbox.emit(ToGateways(message=message, actor=gateway))
 
-    def _tell_stopped(self, companion: Companion, incarnation: int, gateway: str | None = None) -> None:
+    def _notify_stopped(self, companion: Companion, incarnation: int, gateway: str | None = None) -> None:
         """Tell this gateway, or all gateways, that the companion does not run."""
         message: m.CoordinatorStopped | m.IndexStopped
         if (group := companion.group) is not None:
@@ -329,9 +329,9 @@ class Companions(Owner):
 
     # Time
 
-    def elapsed(self, now: float) -> None:
+    def on_timer(self, now: float) -> None:
         """Start the companions whose back-off is over, and deal with overdue companions."""
-        for companion in self.retries.due(now):
+        for companion in self.retries.pop_due(now):
             companion.retry_at = None
-            self._try(companion)
-        self.actors.elapsed(now)
+            self._queue_start_if_allowed(companion)
+        self.actors.on_timer(now)

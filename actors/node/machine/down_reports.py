@@ -13,7 +13,7 @@ DOWN, DAMAGED, LOST = range(3)
 
 
 class DownReports(Requests):
-    """The reports. ``wish`` is idempotent; ``waits`` says whether a start must wait for the controller's decision."""
+    """The reports. ``queue_report`` is idempotent; ``is_pending`` says whether a start must wait for the controller's decision."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -22,21 +22,23 @@ class DownReports(Requests):
         # The earliest time of the next request after a failure.
         self.retry_at: float | None = None
 
-    def wish(self, key: Key, *, lost: bool, damaged: bool = False) -> None:
+    def queue_report(self, key: Key, *, lost: bool, damaged: bool = False) -> None:
         """Report this replica in the next request."""
         how = LOST if lost else DAMAGED if damaged else DOWN
         if how > self._out.get(key, -1):
             self._wishes[key] = max(self._wishes.get(key, DOWN), how)
 
-    def pass_on(self, report: m.LogReport) -> None:
+    def queue_log_report(self, report: m.LogReport) -> None:
         """Send a follower's report of its log in the next request."""
         self._logs[report.topic_id, report.partition] = report
 
-    def waits(self, key: Key) -> bool:
+    def is_pending(self, key: Key) -> bool:
         """Whether the controller has not yet said what becomes of this replica."""
         return key in self._wishes or key in self._out
 
-    def request(self, node: int, broker_epoch: int, epoch_of: Callable[[Key], int | None]) -> m.ReplicasDown | None:
+    def next_request(
+        self, node: int, broker_epoch: int, epoch_of: Callable[[Key], int | None]
+    ) -> m.ReplicasDown | None:
         """The next request, if one is due."""
         if self._asked or not (self._wishes or self._logs) or self.retry_at is not None:
             return None
@@ -48,23 +50,23 @@ class DownReports(Requests):
                 lost=self._out[key] == LOST,
                 damaged=self._out[key] == DAMAGED,
             )
-            for key, epoch in self._take(epoch_of)
+            for key, epoch in self._dequeue_batch(epoch_of)
         ]
         logs = [self._logs.pop(key) for key in list(self._logs)[:TOGETHER_MAX]]
         self._asked = bool(replicas or logs)
         request = m.ReplicasDown(node=node, broker_epoch=broker_epoch, replicas=replicas, logs=logs)
         return request if self._asked else None
 
-    def failed(self, retry_at: float) -> list[Key]:
+    def on_request_failed(self, retry_at: float) -> list[Key]:
         """The request has failed. Lost and damaged logs are reported again; the other keys are returned."""
-        out = self.end()
+        out = self.finish_request()
         for key, how in out.items():
             if how != DOWN:
                 self._wishes[key] = max(self._wishes.get(key, DOWN), how)
                 self.retry_at = retry_at
         return [key for key, how in out.items() if how == DOWN]
 
-    def elapsed(self, now: float) -> None:
+    def on_timer(self, now: float) -> None:
         """Allow the next request once the pause after a failure is over."""
         if self.retry_at is not None and self.retry_at <= now:
             self.retry_at = None

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from logeion.console.metrics import labelled, of_partition, single
+from logeion.console.metrics import format_partition_labels, make_labelled_metric, unlabelled_metric
 from logeion.console.view import ClusterRow, Metric, NodeRow, PartitionRow
 
 from ...metadata.image import MetadataImage, MetadataRecord, PartitionChanged
@@ -26,7 +26,7 @@ class Figures(msgspec.Struct):
     elections: int = 0
     unclean_elections: int = 0
 
-    def note(self, image: MetadataImage, record: MetadataRecord) -> None:
+    def count_partition_change(self, image: MetadataImage, record: MetadataRecord) -> None:
         """This record is about to be applied to the image. Each partition counts at the node that leads it."""
         if not isinstance(record, PartitionChanged):
             return
@@ -49,34 +49,34 @@ def cluster_row(image: MetadataImage, quorum_leader: int) -> ClusterRow:
             host=broker.host,
             port=broker.port,
             rack=broker.rack,
-            state=_state(image, broker.node),
+            state=_node_state(image, broker.node),
             leads=leads[broker.node],
             replicas=len(image.partitions_of(broker.node)),
         )
         for broker in sorted(image.brokers.values(), key=lambda broker: broker.node)
     ]
-    offline, under_replicated = image.offline(), image.under_replicated()
+    offline, under_replicated = image.offline_partitions(), image.under_replicated_partitions()
     healthy = quorum_leader >= 0 and not image.fenced and not offline and not under_replicated
     return ClusterRow(
         cluster_id=image.cluster_id,
-        healthy=not image.losses and healthy,
+        healthy=not image.unacknowledged_losses and healthy,
         controller=quorum_leader if quorum_leader >= 0 else None,
         nodes=nodes,
         topics=len(image.topics),
         partitions=sum(leads.values()),
-        offline=_rows(image, offline),
-        under_min_isr=_rows(image, image.under_min_isr()),
-        under_replicated=_rows(image, under_replicated),
-        reassigning=_rows(image, image.reassigning()),
-        losses=list(image.losses.values())[:20],
+        offline=_partition_rows(image, offline),
+        under_min_isr=_partition_rows(image, image.under_min_isr_partitions()),
+        under_replicated=_partition_rows(image, under_replicated),
+        reassigning=_partition_rows(image, image.reassigning_partitions()),
+        losses=list(image.unacknowledged_losses.values())[:20],
     )
 
 
-def _state(image: MetadataImage, node: int) -> str:
+def _node_state(image: MetadataImage, node: int) -> str:
     return "fenced" if node in image.fenced else "stopping" if node in image.shutting_down else "running"
 
 
-def _rows(image: MetadataImage, partitions: Iterable[PartitionChanged]) -> list[PartitionRow]:
+def _partition_rows(image: MetadataImage, partitions: Iterable[PartitionChanged]) -> list[PartitionRow]:
     rows = [
         PartitionRow(
             topic=image.topics[state.topic_id].name,
@@ -97,74 +97,76 @@ def node_metrics(image: MetadataImage, figures: Figures, quorum_leader: int) -> 
     active = node == quorum_leader
     here = image.partitions_of(node)
     led = [state for state in here if state.leader == node]
-    named = [(_named(image, state), state) for state in led]
+    named = [(_partition_labels(image, state), state) for state in led]
     least = {topic_id: image.min_isr(image.topics[topic_id].name) for topic_id in {state.topic_id for state in led}}
-    under = [state for state in image.under_replicated() if state.leader == node]
+    under = [state for state in image.under_replicated_partitions() if state.leader == node]
     under_min = {(s.topic_id, s.partition) for s in led if len(s.isr) < min(least[s.topic_id], len(s.replicas))}
     manager, controller = "kafka_server_replicamanager", "kafka_controller_kafkacontroller"
     brokers = image.brokers if active else {}
     return [
-        single(f"{manager}_leadercount", len(led)),
-        single(f"{manager}_partitioncount", len(here)),
-        single(f"{manager}_underreplicatedpartitions", len(under)),
-        single(f"{manager}_underminisrpartitioncount", len(under_min)),
-        single(f"{manager}_reassigningpartitions", sum(bool(s.adding or s.removing) for s in led)),
-        single(f"{manager}_isrshrinks_total", figures.isr_shrinks),
-        single(f"{manager}_isrexpands_total", figures.isr_expands),
-        single("logeion_leader_elections_total", figures.elections),
-        single("kafka_controller_controllerstats_uncleanleaderelections_total", figures.unclean_elections),
-        labelled(
+        unlabelled_metric(f"{manager}_leadercount", len(led)),
+        unlabelled_metric(f"{manager}_partitioncount", len(here)),
+        unlabelled_metric(f"{manager}_underreplicatedpartitions", len(under)),
+        unlabelled_metric(f"{manager}_underminisrpartitioncount", len(under_min)),
+        unlabelled_metric(f"{manager}_reassigningpartitions", sum(bool(s.adding or s.removing) for s in led)),
+        unlabelled_metric(f"{manager}_isrshrinks_total", figures.isr_shrinks),
+        unlabelled_metric(f"{manager}_isrexpands_total", figures.isr_expands),
+        unlabelled_metric("logeion_leader_elections_total", figures.elections),
+        unlabelled_metric("kafka_controller_controllerstats_uncleanleaderelections_total", figures.unclean_elections),
+        make_labelled_metric(
             "kafka_cluster_partition_underminisr",
             ((name, (state.topic_id, state.partition) in under_min) for name, state in named),
         ),
-        labelled(
+        make_labelled_metric(
             "kafka_cluster_partition_atminisr",
             ((name, len(state.isr) == least[state.topic_id]) for name, state in named),
         ),
-        labelled("kafka_cluster_partition_replicascount", ((name, len(state.replicas)) for name, state in named)),
-        single(f"{controller}_activecontrollercount", active),
-        single(f"{controller}_offlinepartitionscount", active and len(image.offline())),
-        single("logeion_unacknowledged_losses", active and len(image.losses)),
-        single(f"{controller}_globaltopiccount", len(image.topics) * active),
-        single(f"{controller}_globalpartitioncount", image.partition_count * active),
-        single(f"{controller}_activebrokercount", len(brokers.keys() - image.fenced)),
-        single(f"{controller}_fencedbrokercount", len(brokers.keys() & image.fenced)),
-        single("kafka_server_raftmetrics_current_leader", quorum_leader),
+        make_labelled_metric(
+            "kafka_cluster_partition_replicascount", ((name, len(state.replicas)) for name, state in named)
+        ),
+        unlabelled_metric(f"{controller}_activecontrollercount", active),
+        unlabelled_metric(f"{controller}_offlinepartitionscount", active and len(image.offline_partitions())),
+        unlabelled_metric("logeion_unacknowledged_losses", active and len(image.unacknowledged_losses)),
+        unlabelled_metric(f"{controller}_globaltopiccount", len(image.topics) * active),
+        unlabelled_metric(f"{controller}_globalpartitioncount", image.partition_count * active),
+        unlabelled_metric(f"{controller}_activebrokercount", len(brokers.keys() - image.fenced)),
+        unlabelled_metric(f"{controller}_fencedbrokercount", len(brokers.keys() & image.fenced)),
+        unlabelled_metric("kafka_server_raftmetrics_current_leader", quorum_leader),
     ]
 
 
 def cluster_metrics(image: MetadataImage) -> list[Metric]:
     """What kafka_exporter would tell of topics and brokers, as far as metadata goes."""
     states = [
-        (_named(image, state), state)
+        (_partition_labels(image, state), state)
         for topic in sorted(image.topics.values(), key=lambda topic: topic.name)
         for _, state in sorted(topic.partitions.items())
     ]
-    missing = {(state.topic_id, state.partition) for state in image.under_replicated()}
+    missing = {(state.topic_id, state.partition) for state in image.under_replicated_partitions()}
     alive = [broker for broker in image.brokers.values() if broker.node not in image.fenced]
     prefix = "kafka_topic_partition"
     return [
-        single("kafka_brokers", len(alive)),
-        labelled(
+        unlabelled_metric("kafka_brokers", len(alive)),
+        make_labelled_metric(
             "kafka_broker_info",
             [({"id": str(broker.node), "address": f"{broker.host}:{broker.port}"}, 1) for broker in alive],
         ),
-        labelled(
+        make_labelled_metric(
             "kafka_topic_partitions",
             [(f'{{topic="{topic.name}"}}', len(topic.partitions)) for topic in image.topics.values()],
         ),
-        labelled(f"{prefix}_leader", ((name, state.leader) for name, state in states)),
-        labelled(f"{prefix}_replicas", ((name, len(state.replicas)) for name, state in states)),
-        labelled(f"{prefix}_in_sync_replica", ((name, len(state.isr)) for name, state in states)),
-        labelled(
+        make_labelled_metric(f"{prefix}_leader", ((name, state.leader) for name, state in states)),
+        make_labelled_metric(f"{prefix}_replicas", ((name, len(state.replicas)) for name, state in states)),
+        make_labelled_metric(f"{prefix}_in_sync_replica", ((name, len(state.isr)) for name, state in states)),
+        make_labelled_metric(
             f"{prefix}_leader_is_preferred", ((name, state.leader == state.replicas[0]) for name, state in states)
         ),
-        labelled(
+        make_labelled_metric(
             f"{prefix}_under_replicated_partition",
             ((name, (state.topic_id, state.partition) in missing) for name, state in states),
         ),
     ]
 
 
-def _named(image: MetadataImage, state: PartitionChanged) -> str:
-    return of_partition(image.topics[state.topic_id].name, state.partition)
+def _partition_labels(image: MetadataImage, state: PartitionChanged) -> str:
+    return format_partition_labels(image.topics[state.topic_id].name, state.partition)

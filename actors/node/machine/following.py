@@ -24,64 +24,64 @@ class Following:
         self._directories, self._updates = replicas.directories, replicas.updates
         self.figures: Figures = Figures(state.node)
 
-    def take(self, event: m.Committed, now: float) -> None:
+    def apply_committed(self, event: m.Committed, now: float) -> None:
         """Apply committed records, and look at the partitions that they change."""
         state = self._state
         # The changed partitions, and whether each may have a new leader epoch.
         touched: dict[Key, bool] = {}
         if event.snapshot:
-            touched = self._restore(event)
+            touched = self._restore_snapshot(event)
         else:
             assert event.offset <= state.applied, f"records {state.applied} to {event.offset} are missing"
             for at, record in enumerate(event.records, event.offset):
                 if at >= state.applied:
-                    self._apply(at, record, touched)
-        state.advance(event.next_offset)
+                    self._apply_record(at, record, touched)
+        state.advance_applied_offset(event.next_offset)
         for key, newer in touched.items():
             local = state.locals.get(key)
             if local is not None:
-                local.role = state.role(state.image.partition(*key))
+                local.role = state.desired_role(state.image.partition(*key))
                 self._replicas.reconcile(key, now)
                 if newer:
                     # An adopted leader may have reported before the metadata log named its partition.
-                    self._gateways.serves(local)
+                    self._gateways.announce_leader_if_running(local)
         if event.snapshot:
-            self._updates.configure_all()
+            self._updates.send_all_configs()
 
-    def _restore(self, event: m.Committed) -> dict[Key, bool]:
+    def _restore_snapshot(self, event: m.Committed) -> dict[Key, bool]:
         """A snapshot: none of its epochs is known to be fresh."""
         state = self._state
         state.restore(event)
         self._updates.dirty.everything = True
         for topic in state.image.topics.values():
             for number, partition in topic.partitions.items():
-                if state.role(partition) is not None:
-                    self._directories.want((topic.topic_id, number))
+                if state.desired_role(partition) is not None:
+                    self._directories.get_or_add_partition((topic.topic_id, number))
         return dict.fromkeys(state.locals, True)
 
-    def _apply(self, offset: int, record: MetadataRecord, touched: dict[Key, bool]) -> None:
+    def _apply_record(self, offset: int, record: MetadataRecord, touched: dict[Key, bool]) -> None:
         state, image = self._state, self._state.image
         before = image.partition(record.topic_id, record.partition) if isinstance(record, PartitionChanged) else None
-        self.figures.note(image, record)
+        self.figures.count_partition_change(image, record)
         if state.caught_up:
             self._on_news(image, record)
         defaults = image.defaults
         image.apply(record)
-        self._updates.dirty.note(record)
+        self._updates.dirty.mark_affected(record)
         match record:
             case PartitionChanged():
                 key = (record.topic_id, record.partition)
-                role = state.role(image.partition(*key))
+                role = state.desired_role(image.partition(*key))
                 newer = before is None or record.leader_epoch > before.leader_epoch
                 if role is not None:
-                    local = self._directories.want(key)
-                    if role == LEADER and newer and state.is_fresh(offset):
+                    local = self._directories.get_or_add_partition(key)
+                    if role == LEADER and newer and state.is_committed_since_start(offset):
                         local.unused_epoch = record.leader_epoch
                 touched[key] = newer or touched.get(key, False)
             case TopicDeleted():
-                touched.update((key, False) for key in self._directories.of_topic(record.topic_id))
+                touched.update((key, False) for key in self._directories.partitions_of_topic(record.topic_id))
             case ConfigChanged(resource="topic") if (topic := image.topic(record.name)) is not None:
                 for number in topic.partitions:
-                    self._updates.configure(state.locals.get((topic.topic_id, number)))
+                    self._updates.send_config(state.locals.get((topic.topic_id, number)))
             case _ if image.defaults != defaults:
-                self._updates.configure_all()
+                self._updates.send_all_configs()

@@ -6,12 +6,14 @@ from ... import messages as m
 from ...metadata.image import MetadataImage
 
 
-def hand_over(image: MetadataImage, node: int, broker_epoch: int | None, full: m.DiskFull) -> m.ReplicasDown | None:
+def build_handover_request(
+    image: MetadataImage, node: int, broker_epoch: int | None, full: m.DiskFull
+) -> m.ReplicasDown | None:
     """The request for another leader; None if the other in-sync replicas are too few to take records."""
     state = image.partition(full.topic_id, full.partition)
     if state is None or broker_epoch is None or state.leader_epoch != full.epoch:
         return None
-    others = [replica for replica in state.isr if replica != node and image.eligible(replica)]
+    others = [replica for replica in state.isr if replica != node and image.is_eligible(replica)]
     if len(others) < image.min_isr(image.topics[full.topic_id].name):
         return None
     down = m.DownReplica(topic_id=full.topic_id, partition=full.partition, leader_epoch=full.epoch, lost=False)

@@ -55,9 +55,9 @@ class Heartbeats:
         # While no detour is allowed: the first attempt that surely went to this host's own Controller.
         self._home_from: int | None = None
         self._drains: dict[int, float] = {}
-        self.know(())
+        self.update_voters(())
 
-    def know(self, voters: Iterable[int]) -> None:
+    def update_voters(self, voters: Iterable[int]) -> None:
         """Take the voters that the metadata log names. These voters are asked before the configured voters."""
         known = dict.fromkeys((*sorted(voters), *self._configured))
         known.pop(self.node, None)
@@ -74,11 +74,11 @@ class Heartbeats:
         self.due = None
         self._waiting = False
 
-    def in_touch(self, now: float) -> bool:
+    def is_controller_responding(self, now: float) -> bool:
         """Whether the Controller answers the heartbeats of this node, which is not about to stop."""
         return self.due is not None and not self.stopping and not (self._waiting and now > self._began + PATIENCE_S)
 
-    def hurry(self, now: float) -> None:
+    def schedule_now(self, now: float) -> None:
         """There is news for the controller: the next heartbeat goes out now."""
         if self.due is not None and not self._waiting:
             self.due = now
@@ -88,13 +88,13 @@ class Heartbeats:
         """When something is due."""
         return [moment for moment in (self.due, *self._drains.values()) if moment is not None]
 
-    def elapsed(self, now: float, broker_epoch: int | None, applied: int) -> None:
+    def on_timer(self, now: float, broker_epoch: int | None, applied: int) -> None:
         """Send what is due."""
-        self.drained(due_by=now)
+        self.complete_drain_requests(due_by=now)
         if self.due is None or self.due > now or broker_epoch is None:
             return
         if self._waiting:
-            self._detour(now)
+            self._switch_to_next_voter(now)
         else:
             self._began, self._first = now, self._attempt + 1
             if self._route and self._home_at <= now:
@@ -108,7 +108,7 @@ class Heartbeats:
         voter = self.voters[self._route - 1] if self._route else None
         self._emit(Beat(attempt=self._attempt, message=message, voter=voter))
 
-    def stay_home(self) -> None:
+    def pin_to_local_controller(self) -> None:
         """Take no detour until a heartbeat is answered: a replica waits for this host's own Controller.
 
         That Controller may have a broken disk, or no link to the quorum's leader. Then this node is fenced, and other
@@ -117,13 +117,13 @@ class Heartbeats:
         if self._home_from is None:
             self._route, self._home_from = 0, self._attempt + 1
 
-    def _detour(self, now: float) -> None:
+    def _switch_to_next_voter(self, now: float) -> None:
         if self._home_from is not None:
             return
         self._route = (self._route + 1) % (len(self.voters) + 1)
         self._home_at = now + DETOUR_S
 
-    def answered(self, attempt: int, may_stop: bool, now: float) -> None:
+    def on_response(self, attempt: int, may_stop: bool, now: float) -> None:
         """An answer to any attempt since the last answer will do."""
         if not self._waiting or attempt < self._first:
             return
@@ -132,21 +132,21 @@ class Heartbeats:
             self._home_from = None
         self.due = max(now, self._began + self.interval_s)
         if may_stop:
-            self.drained()
+            self.complete_drain_requests()
 
-    def failed(self, attempt: int, now: float) -> None:
+    def on_request_failed(self, attempt: int, now: float) -> None:
         """A heartbeat was refused, or could not be sent; only the newest attempt counts."""
         if self._waiting and attempt == self._attempt:
             self.due = now + AGAIN_S
 
-    def drain(self, request: int, timeout_s: float, now: float) -> None:
+    def begin_controlled_shutdown(self, request: int, timeout_s: float, now: float) -> None:
         """Ask for a controlled shutdown from now on; ``request`` is answered in time, whatever comes of it."""
         self.stopping = True
         self.interval_s = min(self.interval_s, STOPPING_S)
         self._drains[request] = now + timeout_s
-        self.hurry(now)
+        self.schedule_now(now)
 
-    def drained(self, *, due_by: float = math.inf) -> None:
+    def complete_drain_requests(self, *, due_by: float = math.inf) -> None:
         """Answer the drain requests now: all, or those whose time is over by then."""
         for request in [request for request, deadline in self._drains.items() if deadline <= due_by]:
             del self._drains[request]

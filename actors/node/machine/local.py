@@ -62,7 +62,7 @@ class RunningActor(msgspec.Struct, kw_only=True):
         self.id = ActorId.parse(self.name)
 
     @classmethod
-    def of(cls, start: Start) -> RunningActor:
+    def from_start(cls, start: Start) -> RunningActor:
         """The record of a start that is being asked for."""
         return cls(
             name=start.actor,
@@ -76,7 +76,7 @@ class RunningActor(msgspec.Struct, kw_only=True):
             slice=start.slice,
         )
 
-    def part(self, incarnation: int, now: float) -> None:
+    def on_disconnected(self, incarnation: int, now: float) -> None:
         """The actor's lane has closed: most likely the actor has ended."""
         if self.incarnation == incarnation and self.connected:
             self.connected = False
@@ -85,7 +85,7 @@ class RunningActor(msgspec.Struct, kw_only=True):
             if self.state in ("starting", "running"):
                 self.parted, self.deadline = True, now + PARTED_S
 
-    def greeted(self, hello: m.Hello) -> bool:
+    def on_connected(self, hello: m.Hello) -> bool:
         """The actor has connected (again). Returns whether the actor is this incarnation and is not ending."""
         if self.incarnation != hello.incarnation:
             return False
@@ -114,29 +114,29 @@ class Failures(Restarts, kw_only=True):
     code: int = 0
     retries: Deadlines[Any] | None = None
 
-    def retry(self, at: float) -> None:
+    def schedule_retry(self, at: float) -> None:
         """Look at this actor again at this time."""
         self.retry_at = at
         if self.retries is not None:
-            self.retries.note(self)
+            self.retries.schedule(self)
 
-    def note_exit(self, actor: RunningActor, event: m.ActorExited, now: float) -> None:
+    def record_exit(self, actor: RunningActor, event: m.ActorExited, now: float) -> None:
         """The actor has ended by itself: set the time of its next start. ``event.restarts`` includes this exit."""
         self.restarts = max(self.restarts + 1, actor.restarts, event.restarts)
-        pause = self.exited(now, served=actor.ran)
+        pause = self.on_actor_exit(now, served=actor.ran)
         if pause is None:
             self.go_offline(now)
         elif pause and not self.offline:
-            self.retry(now + pause)
+            self.schedule_retry(now + pause)
 
     def go_offline(self, now: float, code: int = KafkaStorageError.code) -> None:
         """Give up for now; ``code`` is Kafka's: a disk is the usual reason to fail at every start."""
         self.offline = True
         self.code = self.code or code
         self.cause = self.cause or f"{self.failed_starts} starts in a row failed; the log of this node says why"
-        self.retry(now + self.rule.offline_s)
+        self.schedule_retry(now + self.rule.offline_s)
 
-    def note_running(self) -> None:
+    def clear_failures(self) -> None:
         """The actor serves: forget its failed starts."""
         self.failed_starts = 0
         self.offline = False
@@ -183,12 +183,12 @@ class Local(Failures, kw_only=True):
         """The id of the actor that should run, stable over restarts."""
         return f"{self.role or LEADER}/{self.directory}"
 
-    def begin_afresh(self) -> None:
+    def reset_for_new_log(self) -> None:
         """The directory is out of the way: forget the old log's failures."""
         self.lost, self.damage = False, ""
-        self.note_running()
+        self.clear_failures()
 
-    def stopped(self, epoch: int) -> m.PartitionStopped:
+    def stopped_message(self, epoch: int) -> m.PartitionStopped:
         """The message for gateways while no leader runs here, with a cause if the partition is offline."""
         return m.PartitionStopped(
             topic_id=self.topic_id,

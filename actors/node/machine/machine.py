@@ -18,9 +18,9 @@ from typing import assert_never
 from logeion.wire.errors import KafkaStorageError, NotControllerError, StaleBrokerEpochError
 
 from ... import messages as m
-from ...kinds import WITH_REPLICA, kind_of, placed
+from ...kinds import WITH_REPLICA, kind_of, kinds_with_placement
 from ...metadata.image import MetadataImage
-from ...metadata.safety import of_file
+from ...metadata.safety import settings_to_report
 from . import events
 from .adoption import ActorTable
 from .companions import COMPANIONS, QUEUES_MAX, Companions
@@ -35,7 +35,7 @@ from .state import NodeState
 from .workers import KIND as WORKER
 from .workers import WORKER_KINDS, Workers
 
-REPLICAS = placed(WITH_REPLICA)
+REPLICAS = kinds_with_placement(WITH_REPLICA)
 
 
 class NodeMachine:
@@ -58,11 +58,13 @@ class NodeMachine:
         self.state: NodeState = NodeState(node, image)
         self.outbox: Outbox = Outbox(first_incarnation)
         state, outbox = self.state, self.outbox
-        self.beats: Heartbeats = Heartbeats(node, heartbeat_s, voters, outbox.emit, of_file(state.image.own_defaults))
+        self.beats: Heartbeats = Heartbeats(
+            node, heartbeat_s, voters, outbox.emit, settings_to_report(state.image.own_defaults)
+        )
         # The routine pings are for the processes. An actor in a worker is pinged only when suspected.
-        self.pings: Pings = Pings(lambda: list(self._running), self._answering, outbox.emit)
+        self.pings: Pings = Pings(lambda: list(self._running), self._pingable_incarnation, outbox.emit)
         self.gateways: Gateways = Gateways(state, outbox)
-        self.workers: Workers = Workers(node, workers_max, outbox, self.beats.in_touch)
+        self.workers: Workers = Workers(node, workers_max, outbox, self.beats.is_controller_responding)
         self.companions: Companions = Companions(state, outbox, self.workers, coordinators_max, queues_max)
         self.replicas: Replicas = Replicas(
             state, outbox, self.beats, self.gateways, self.companions, self.workers, starts_max
@@ -84,86 +86,86 @@ class NodeMachine:
         """What to do about this event; ``now`` is a monotonic clock in seconds."""
         match event:
             case events.Ponged():
-                self.pings.ponged(event.actor, event.incarnation)
-                return self.outbox.take()
+                self.pings.on_pong(event.actor, event.incarnation)
+                return self.outbox.pop_effects()
             case m.PartitionWanted():
-                self._starts.hurry((event.topic_id, event.partition))
+                self._starts.prioritize((event.topic_id, event.partition))
             case events.BeatAnswered():
-                self.beats.answered(event.attempt, event.may_stop, now)
-                return self.outbox.take()
+                self.beats.on_response(event.attempt, event.may_stop, now)
+                return self.outbox.pop_effects()
             case m.Committed():
-                self._committed(event, now)
+                self._on_metadata_committed(event, now)
             case m.NodeRegistered():
-                self._registered(event, now)
+                self._on_registered(event, now)
             case m.LogReport():
-                self._starts.downs.pass_on(event)
+                self._starts.downs.queue_log_report(event)
             case m.EpochsGranted():
-                self._starts.grants.answered(event.committed)
+                self._starts.grants.on_response(event.committed)
             case m.Recorded():
-                self._starts.downs.answered(event.committed)
+                self._starts.downs.on_response(event.committed)
             case events.AskFailed():
-                self._ask_failed(event, now)
+                self._on_request_failed(event, now)
             case events.BeatFailed():
-                self._note_refusal(event.code)
-                self.beats.failed(event.attempt, now)
+                self._reregister_if_stale(event.code)
+                self.beats.on_request_failed(event.attempt, now)
             case events.Stale():
-                self._note_refusal(StaleBrokerEpochError.code)
+                self._reregister_if_stale(StaleBrokerEpochError.code)
             case m.ActorsListed():
-                self.workers.listed(event, now)
+                self.workers.on_processes_listed(event, now)
             case m.ActorStarted():
-                self.outbox.incarnation_seen(event.incarnation)
-                self.table_of(event.actor).started(event, now)
+                self.outbox.mark_incarnation_used(event.incarnation)
+                self.table_of(event.actor).on_actor_started(event, now)
             case m.ActorExited():
-                self._exited(event, now)
+                self._on_actor_exited(event, now)
             case events.Said(message=m.ListenersBound() as bound):
-                self.gateways.bound(event.actor, bound.addresses)
+                self.gateways.on_listening(event.actor, bound.addresses)
             case events.Said(message=m.EnsureCoordinator() | m.EnsureQueue() as wish):
-                self.companions.want(event.actor, wish, now)
+                self.companions.ensure_running(event.actor, wish, now)
             case events.Said(message=message):
                 assert isinstance(message, m.ActorsListed | m.ActorExited | m.WorkerBusy)
-                self.workers.heard(event.actor, event.incarnation, message, now)
+                self.workers.on_worker_message(event.actor, event.incarnation, message, now)
             case m.Hello():
-                self._greeted(event, now)
+                self._on_actor_connected(event, now)
             case events.Reported():
-                self._reported(event, now)
+                self._on_state_reported(event, now)
             case events.Parted():
-                self._parted(event, now)
+                self._on_actor_disconnected(event, now)
             case events.DirectoryRemoved():
-                self.replicas.removed(event, now)
+                self.replicas.on_directory_removed(event, now)
             case events.Damaged() | events.Mended():
-                if self.replicas.quarantine.take(event, now):
+                if self.replicas.quarantine.on_damage_or_repair(event, now):
                     self.replicas.reconcile(event.key, now)
             case events.Stray():
-                self.replicas.found_stray((event.topic_id, event.partition), now)
+                self.replicas.on_stray_directory((event.topic_id, event.partition), now)
             case m.Suspect():
-                self.pings.suspect(event.actor, event.incarnation, now)
-                if (worker := self.workers.place_of(event.actor)) is not None:
-                    self.pings.suspect(worker.actor, worker.incarnation, now)
+                self.pings.ping_suspect(event.actor, event.incarnation, now)
+                if (worker := self.workers.worker_of(event.actor)) is not None:
+                    self.pings.ping_suspect(worker.actor, worker.incarnation, now)
             case events.Looked():
-                self.pings.looked(event, now)
-                return self.outbox.take()
+                self.pings.on_activity_sample(event, now)
+                return self.outbox.pop_effects()
             case events.DrainAsked():
-                self.beats.drain(event.request, event.timeout_s, now)
+                self.beats.begin_controlled_shutdown(event.request, event.timeout_s, now)
             case events.Elapsed():
-                self._elapsed(now)
+                self._on_timer(now)
             case _:
                 assert_never(event)
-        self._finish(now)
+        self._run_due_work(now)
         while self.workers.news:
-            self._finish(now)
-        return self.outbox.take()
+            self._run_due_work(now)
+        return self.outbox.pop_effects()
 
-    def _finish(self, now: float) -> None:
+    def _run_due_work(self, now: float) -> None:
         """Do the work that any event may have made due. The starts that it orders may leave more news."""
-        self._hear_workers(now)
-        for key in self._starts.settle(now):
+        self._process_worker_events(now)
+        for key in self._starts.finish_applied_requests(now):
             self.replicas.reconcile(key, now)
-        if self.beats.stopping and self.state.alone:
-            self.beats.drained()  # no other node could take over a partition
+        if self.beats.stopping and self.state.is_only_eligible_node:
+            self.beats.complete_drain_requests()  # no other node could take over a partition
         if not self.gateways.leaving:
-            self._starts.ask()
-            room = self._starts.pump(now)
-            self.companions.pump(room - self.companions.actors.starting, now)
+            self._starts.send_controller_requests()
+            room = self._starts.start_waiting(now)
+            self.companions.start_waiting(room - self.companions.actors.starting_count, now)
 
     @property
     def deadline(self) -> float | None:
@@ -173,48 +175,48 @@ class NodeMachine:
             *self.pings.deadlines,
             *self.workers.deadlines,
             *(table.deadline for table in self.tables),
-            self.state.retries.next,
-            self.companions.retries.next,
+            self.state.retries.earliest,
+            self.companions.retries.earliest,
             self._starts.downs.retry_at,
         )
         return min((moment for moment in moments if moment is not None), default=None)
 
     # The controller
 
-    def _committed(self, event: m.Committed, now: float) -> None:
-        if self.state.accepts(event):
-            self.following.take(event, now)
-            self.beats.know(self.image.voters)
-            self._catch_up(now)
+    def _on_metadata_committed(self, event: m.Committed, now: float) -> None:
+        if self.state.accept_metadata(event):
+            self.following.apply_committed(event, now)
+            self.beats.update_voters(self.image.voters)
+            self._activate_if_caught_up(now)
 
-    def _registered(self, event: m.NodeRegistered, now: float) -> None:
+    def _on_registered(self, event: m.NodeRegistered, now: float) -> None:
         changed = event.broker_epoch != self.state.broker_epoch
         if changed:
             self.replicas.updates.dirty.everything = True
-        self.state.register(event)
+        self.state.on_registered(event)
         # A node is let in, and then leads, only once clients can reach it.
         if self.gateways.addresses and (changed or self.beats.due is None):
             self.beats.start(now)
-        self._catch_up(now)
+        self._activate_if_caught_up(now)
 
-    def _catch_up(self, now: float) -> None:
+    def _activate_if_caught_up(self, now: float) -> None:
         """Begin to act, once this Node has applied all records that an earlier Node can have known."""
-        if self.state.catch_up():
-            self.beats.hurry(now)
-            self.pings.begin(now)
+        if self.state.try_mark_caught_up():
+            self.beats.schedule_now(now)
+            self.pings.start_rounds(now)
             self.replicas.reconcile_all(now)
-            self.replicas.updates.configure_all()
-        self.replicas.updates.slices()
+            self.replicas.updates.send_all_configs()
+        self.replicas.updates.send_changed_slices()
 
-    def _ask_failed(self, event: events.AskFailed, now: float) -> None:
+    def _on_request_failed(self, event: events.AskFailed, now: float) -> None:
         """If the request was committed all the same, the metadata log will say so."""
-        self._note_refusal(event.code)
+        self._reregister_if_stale(event.code)
         if event.code in (0, NotControllerError.code, KafkaStorageError.code):
-            self.beats.stay_home()
-        for key in self._starts.refused(event, now):
+            self.beats.pin_to_local_controller()
+        for key in self._starts.on_request_failed(event, now):
             self.replicas.reconcile(key, now)
 
-    def _note_refusal(self, code: int) -> None:
+    def _reregister_if_stale(self, code: int) -> None:
         if code == StaleBrokerEpochError.code and self.state.broker_epoch is not None:
             self.state.unregister()
             self.beats.pause()
@@ -222,36 +224,36 @@ class NodeMachine:
 
     # The actors
 
-    def _hear_workers(self, now: float) -> None:
+    def _process_worker_events(self, now: float) -> None:
         news = self.workers.news
         while news:
             match event := news.popleft():
                 case m.ActorsListed():
-                    self._listed(event, now)
+                    self._on_actors_listed(event, now)
                 case m.ActorStarted():
-                    self.table_of(event.actor).started(event, now)
+                    self.table_of(event.actor).on_actor_started(event, now)
                 case m.ActorExited():
-                    self._exited(event, now)
+                    self._on_actor_exited(event, now)
 
-    def _listed(self, event: m.ActorsListed, now: float) -> None:
+    def _on_actors_listed(self, event: m.ActorsListed, now: float) -> None:
         """The list of all processes, and of all actors in the workers."""
         first = not self.state.listed
-        self.state.note_listed()
+        self.state.mark_actors_listed()
         self.fixed = {entry.actor: entry for entry in event.actors if entry.kind not in WORKER_KINDS}
-        self.outbox.incarnation_seen(event.highest)
+        self.outbox.mark_incarnation_used(event.highest)
         for table, kinds in ((self.replicas.actors, REPLICAS), (self.companions.actors, COMPANIONS)):
-            table.found((entry for entry in event.actors if entry.kind in kinds), event.number, now)
+            table.on_actors_listed((entry for entry in event.actors if entry.kind in kinds), event.number, now)
         if first:
-            self.companions.listed()
+            self.companions.on_actors_listed()
             self.replicas.reconcile_all(now)
 
-    def _exited(self, event: m.ActorExited, now: float) -> None:
+    def _on_actor_exited(self, event: m.ActorExited, now: float) -> None:
         self.outbox.emit(events.Ended(exit=event, wanted=self.is_stopping(event.actor)))
-        self._gone(event.actor, event.incarnation)
+        self._forget_actor(event.actor, event.incarnation)
         if kind_of(event.actor) == WORKER:
-            self.workers.exited(event, now)
+            self.workers.on_worker_exit_report(event, now)
         else:
-            self.table_of(event.actor).exited(event, now)
+            self.table_of(event.actor).on_actor_exited(event, now)
 
     def table_of(self, actor: str) -> ActorTable:
         """The table that has the actor of this id, if that actor is a worker or runs in one."""
@@ -266,39 +268,39 @@ class NodeMachine:
         # Node ends a worker that has actors only if the worker hangs.
         return actor is not None and actor.state == "stopping" and not (worker is not None and worker.actors)
 
-    def _gone(self, actor: str, incarnation: int) -> None:
-        self.pings.gone(actor, incarnation)
+    def _forget_actor(self, actor: str, incarnation: int) -> None:
+        self.pings.on_actor_gone(actor, incarnation)
         if self._running.get(actor) == incarnation:
             del self._running[actor]
 
-    def _answering(self, name: str) -> int | None:
+    def _pingable_incarnation(self, name: str) -> int | None:
         """The incarnation of an actor that runs and can be asked for a sign of life."""
         if kind_of(name) not in WORKER_KINDS:
             return self._running.get(name)
         actor = self.table_of(name).all.get(name)
         return actor.incarnation if actor is not None and actor.state == "running" and actor.connected else None
 
-    def _greeted(self, hello: m.Hello, now: float) -> None:
+    def _on_actor_connected(self, hello: m.Hello, now: float) -> None:
         if hello.kind == "gateway":
-            self.gateways.greeted(hello.actor)
-            self.companions.greeted_gateway(hello.actor)
+            self.gateways.on_connected(hello.actor)
+            self.companions.on_gateway_connected(hello.actor)
         elif hello.kind == WORKER:
-            self.workers.greeted(hello, now)
+            self.workers.on_worker_connected(hello, now)
         elif hello.kind in WORKER_KINDS:
-            self.table_of(hello.actor).greeted(hello, now)
+            self.table_of(hello.actor).on_actor_connected(hello, now)
 
-    def _parted(self, event: events.Parted, now: float) -> None:
-        self._gone(event.actor, event.incarnation)
-        self.gateways.gone(event.actor)
+    def _on_actor_disconnected(self, event: events.Parted, now: float) -> None:
+        self._forget_actor(event.actor, event.incarnation)
+        self.gateways.on_disconnected(event.actor)
         if kind_of(event.actor) == WORKER:
-            self.workers.parted(event, now)
+            self.workers.on_worker_disconnected(event, now)
         else:
-            self.table_of(event.actor).parted(event.actor, event.incarnation, now)
+            self.table_of(event.actor).on_actor_disconnected(event.actor, event.incarnation, now)
 
-    def _reported(self, event: events.Reported, now: float) -> None:
+    def _on_state_reported(self, event: events.Reported, now: float) -> None:
         kind = kind_of(event.actor)
         if kind == WORKER or kind in WORKER_KINDS:
-            self.table_of(event.actor).reported(event, now)
+            self.table_of(event.actor).on_state_reported(event, now)
         if kind in WORKER_KINDS:
             return
         if event.change.state == "running":
@@ -306,19 +308,19 @@ class NodeMachine:
         else:
             self._running.pop(event.actor, None)
             if event.change.state == "stopping":
-                self.gateways.leaves(event.actor)
+                self.gateways.on_stopping(event.actor)
 
     # Time
 
-    def _elapsed(self, now: float) -> None:
-        self.workers.elapsed(now)
-        self.beats.elapsed(now, self.state.broker_epoch, self.state.applied)
-        self.replicas.elapsed(now)
-        self.companions.elapsed(now)
-        for hung in self.pings.elapsed(now):
+    def _on_timer(self, now: float) -> None:
+        self.workers.on_timer(now)
+        self.beats.on_timer(now, self.state.broker_epoch, self.state.applied)
+        self.replicas.on_timer(now)
+        self.companions.on_timer(now)
+        for hung in self.pings.on_timer(now):
             if not self.is_stopping(hung.actor):
                 self.outbox.emit(hung)
             kill = events.Stop(actor=hung.actor, incarnation=hung.incarnation, force=True, reason=hung.reason)
-            self.workers.stop(kill, now)
+            self.workers.stop_actor(kill, now)
             if hung.again and (actor := self.state.actors.get(hung.actor)) is not None:
-                self.replicas.on_late(actor, now)
+                self.replicas.on_actor_timeout(actor, now)

@@ -22,12 +22,12 @@ class Outbox:
         """Have the shell carry out this effect."""
         self._effects.append(effect)
 
-    def take(self) -> list[AnyEffect]:
+    def pop_effects(self) -> list[AnyEffect]:
         """The effects since the last call."""
         effects, self._effects = self._effects, []
         return effects
 
-    def ask_list(self) -> None:
+    def request_actor_list(self) -> None:
         """Ask the Supervisor for its list."""
         # One list is enough for all actors that are overdue at the same moment.
         if not self._effects or self._effects[-1] != ListActors(number=self.listing):
@@ -39,6 +39,6 @@ class Outbox:
         self._next_incarnation += 1
         return self._next_incarnation - 1
 
-    def incarnation_seen(self, incarnation: int) -> None:
+    def mark_incarnation_used(self, incarnation: int) -> None:
         """Never use this incarnation: an earlier Node, by another clock, has used it."""
         self._next_incarnation = max(self._next_incarnation, incarnation + 1)

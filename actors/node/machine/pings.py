@@ -69,14 +69,14 @@ class Pings:
     @property
     def deadlines(self) -> Iterable[float]:
         """When something is due."""
-        return [moment for moment in (self._next_at, self._deadlines.next) if moment is not None]
+        return [moment for moment in (self._next_at, self._deadlines.earliest) if moment is not None]
 
-    def begin(self, now: float) -> None:
+    def start_rounds(self, now: float) -> None:
         """Begin the routine rounds."""
         if self._next_at is None:
             self._next_at = now + ROUND_S
 
-    def suspect(self, actor: str, incarnation: int, now: float) -> None:
+    def ping_suspect(self, actor: str, incarnation: int, now: float) -> None:
         """Ping an actor whose answer another actor misses, unless the suspected actor does not run."""
         if self._running(actor) != incarnation:
             return
@@ -84,30 +84,30 @@ class Pings:
         if ping is None or ping.incarnation != incarnation:
             self._ping(actor, incarnation, now, SUSPECT_S)
         elif not ping.killed and ping.deadline is not None and now + SUSPECT_S < ping.deadline:
-            self._wait(ping, now + SUSPECT_S)
+            self._set_deadline(ping, now + SUSPECT_S)
 
-    def ponged(self, actor: str, incarnation: int) -> None:
+    def on_pong(self, actor: str, incarnation: int) -> None:
         """The actor has answered its ping."""
         ping = self._waiting.get(actor)
         if ping is not None and ping.incarnation == incarnation and not ping.killed:
             self._forget(ping)
 
-    def looked(self, look: Looked, now: float) -> None:
+    def on_activity_sample(self, look: Looked, now: float) -> None:
         """Note whether the actor's process is at work."""
         ping = self._waiting.get(look.actor)
         if ping is not None and ping.incarnation == look.incarnation:
-            at_work = ping.had.look(now, look.states, look.ticks, most_s=2 * LOOK_S)
+            at_work = ping.had.add_sample(now, look.states, look.ticks, most_s=2 * LOOK_S)
             ping.idle_looks = 0 if at_work else ping.idle_looks + 1
 
-    def gone(self, actor: str, incarnation: int) -> None:
+    def on_actor_gone(self, actor: str, incarnation: int) -> None:
         """The actor has ended, or its lane has closed."""
         ping = self._waiting.get(actor)
         if ping is not None and ping.incarnation == incarnation:
             self._forget(ping)
 
-    def _wait(self, ping: Waiting, deadline: float) -> None:
+    def _set_deadline(self, ping: Waiting, deadline: float) -> None:
         ping.deadline = deadline
-        self._deadlines.note(ping)
+        self._deadlines.schedule(ping)
 
     def _forget(self, ping: Waiting) -> None:
         del self._waiting[ping.actor]
@@ -118,27 +118,27 @@ class Pings:
         if before is not None:
             self._forget(before)
         ping = self._waiting[actor] = Waiting(actor, incarnation, now, now + patience_s, RunTime(now))
-        self._deadlines.note(ping)
+        self._deadlines.schedule(ping)
         self._emit(SendPing(actor=actor, incarnation=incarnation))
 
-    def elapsed(self, now: float) -> list[Hung]:
+    def on_timer(self, now: float) -> list[Hung]:
         """Ping the next actors. Returns the actors that must be killed."""
         hung = []
-        for ping in self._deadlines.due(now):
+        for ping in self._deadlines.pop_due(now):
             if not ping.killed and ping.idle_looks < IDLE_LOOKS and ping.had.seconds < AT_WORK_S:
-                self._wait(ping, now + LOOK_S)
+                self._set_deadline(ping, now + LOOK_S)
                 continue
-            self._wait(ping, now + (KILL_AGAIN_S if ping.killed else SUSPECT_S))
+            self._set_deadline(ping, now + (KILL_AGAIN_S if ping.killed else SUSPECT_S))
             reason = f"no sign of life for {now - ping.asked:.1f} s"
             if ping.had.seconds >= AT_WORK_S:
                 reason += f", though its process has had {ping.had.seconds:.1f} s to answer"
             hung.append(Hung(actor=ping.actor, incarnation=ping.incarnation, reason=reason, again=ping.killed))
             ping.killed = True
         if self._next_at is not None and self._next_at <= now:
-            self._go_round(now)
+            self._ping_next_actors(now)
         return hung
 
-    def _go_round(self, now: float) -> None:
+    def _ping_next_actors(self, now: float) -> None:
         if not self._round:
             self._round.extend(self._routine())
             several = len(self._round)

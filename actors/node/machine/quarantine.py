@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...backoff import pause_s
+from ...backoff import backoff_delay_s
 from .events import Damaged, Mend, Mended, ToGateways
 from .local import LEADER, Local
 from .outbox import Outbox
@@ -22,31 +22,31 @@ class Quarantine:
     def __init__(self, state: NodeState, outbox: Outbox, starts: Starts, directories: Directories) -> None:
         self._state, self._outbox, self._starts, self._directories = state, outbox, starts, directories
 
-    def take(self, event: Damaged | Mended, now: float) -> bool:
+    def on_damage_or_repair(self, event: Damaged | Mended, now: float) -> bool:
         """The scrubber has found damage, or an attempt at a repair is over. Returns whether the replica is here."""
         local = self._state.locals.get(event.key)
         if local is None:
             return False
         if isinstance(event, Damaged):
-            self.admit(local, event.cause)
+            self.mark_damaged(local, event.cause)
         else:
-            self._mended(local, event, now)
+            self._on_repair_result(local, event, now)
         return True
 
-    def admit(self, local: Local, cause: str) -> None:
+    def mark_damaged(self, local: Local, cause: str) -> None:
         """No actor may use this log any more."""
         if not (local.damage or local.lost or local.removing):
             local.damage, local.repairs = cause, 0
             local.maybe_torn = local.failed_starts < HOPELESS_STARTS
             self._starts.report_down(local)
 
-    def go_on(self, local: Local) -> None:
+    def start_repair_if_ready(self, local: Local) -> None:
         """No actor holds the directory. The repair begins once the Controller has decided who leads."""
-        if local.retry_at is None and not self._starts.downs.waits(local.key):
+        if local.retry_at is None and not self._starts.downs.is_pending(local.key):
             local.mending = True
             self._outbox.emit(Mend(key=local.key, cause=local.damage, hopeless=local.failed_starts >= HOPELESS_STARTS))
 
-    def _mended(self, local: Local, event: Mended, now: float) -> None:
+    def _on_repair_result(self, local: Local, event: Mended, now: float) -> None:
         state = self._state
         local.mending = False
         if event.outcome == "mended":
@@ -58,8 +58,10 @@ class Quarantine:
             local.cause, local.maybe_torn = event.cause or local.damage, event.maybe_torn
             local.go_offline(now)
             local.repairs += 1
-            local.retry(now + max(pause_s(local.repairs, REPAIR_AGAIN_S, local.rule.offline_s), event.pause_s))
+            local.schedule_retry(
+                now + max(backoff_delay_s(local.repairs, REPAIR_AGAIN_S, local.rule.offline_s), event.pause_s)
+            )
             if local.role == LEADER:
-                self._outbox.emit(ToGateways(message=local.stopped(partition.leader_epoch)))
+                self._outbox.emit(ToGateways(message=local.stopped_message(partition.leader_epoch)))
             if state.node in (*partition.isr, *partition.elr):
                 self._starts.report_down(local)

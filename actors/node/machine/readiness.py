@@ -14,7 +14,7 @@ from .state import NodeState
 COMPARISONS_S = 10.0
 
 
-def voter_lag(node: int, applied: int, quorum: QuorumDescribed) -> list[str]:
+def voter_lag_reasons(node: int, applied: int, quorum: QuorumDescribed) -> list[str]:
     """Why the quorum cannot count on this node's vote; empty if it can, or if the node has no vote.
 
     ``applied`` is what the node knew to be committed before it asked. The quorum's own offset may always be ahead.
@@ -39,9 +39,9 @@ class Readiness:
     @property
     def ready(self) -> bool:
         """Whether clients can be served. Offline partitions do not count."""
-        return next(self._of_the_node(), None) is None and self._nobody_lags()
+        return next(self._node_level_reasons(), None) is None and self._all_partitions_started()
 
-    def may_announce(self, nodes: int, now: float) -> bool:
+    def may_announce_ready(self, nodes: int, now: float) -> bool:
         """Whether the command may tell its user that a cluster of the given size is ready.
 
         Some clients fail at a partition without a leader. So the command waits for the leaders that are about to be
@@ -52,37 +52,37 @@ class Readiness:
             return False
         if self._compared_until is None:
             self._compared_until = now + COMPARISONS_S
-        while self._compared and not self._is_compared(image.partition(*self._compared[-1])):
+        while self._compared and not self._awaits_log_comparison(image.partition(*self._compared[-1])):
             self._compared.pop()
         if not self._compared:
             self._compared = [
                 (partition.topic_id, partition.partition)
                 for partition in image.partitions()
-                if self._is_compared(partition)
+                if self._awaits_log_comparison(partition)
             ]
         return not self._compared or now >= self._compared_until
 
-    def _is_compared(self, partition: PartitionChanged | None) -> bool:
+    def _awaits_log_comparison(self, partition: PartitionChanged | None) -> bool:
         """Whether this partition waits for a comparison of logs (C8) whose nodes are there."""
-        if partition is None or not partition.compares:
+        if partition is None or not partition.needs_log_comparison:
             return False
-        return sum(map(self._state.image.eligible, partition.elr)) >= min(2, len(partition.elr))
+        return sum(map(self._state.image.is_eligible, partition.elr)) >= min(2, len(partition.elr))
 
-    def reasons(self) -> list[str]:
+    def not_ready_reasons(self) -> list[str]:
         """Why clients cannot be served yet; empty when they can."""
-        lagging = (local for local in self._state.locals.values() if self._lags(local))
-        return [*self._of_the_node(), *(f"{local.actor} is not running" for local in lagging)]
+        lagging = (local for local in self._state.locals.values() if self._is_still_starting(local))
+        return [*self._node_level_reasons(), *(f"{local.actor} is not running" for local in lagging)]
 
-    def out_of_sync(self) -> list[str]:
+    def out_of_sync_reasons(self) -> list[str]:
         """Why this node's replicas could not stand in for those of another node; empty when they could.
 
         What only another node can mend does not count, such as a partition that waits for a node that is down.
         """
-        return list(self._of_the_node()) or [
-            f"{local.actor} {lag}" for local in self._state.locals.values() if (lag := self._replica_lag(local))
+        return list(self._node_level_reasons()) or [
+            f"{local.actor} {lag}" for local in self._state.locals.values() if (lag := self._replica_lag_reason(local))
         ]
 
-    def _replica_lag(self, local: Local) -> str:
+    def _replica_lag_reason(self, local: Local) -> str:
         node, partition = self._state.node, self._state.image.partition(*local.key)
         # A reassignment keeps the old replicas until the new one is in sync.
         if partition is None or node not in partition.replicas or node in partition.adding:
@@ -90,9 +90,9 @@ class Readiness:
         if partition.leader >= 0 and node not in partition.isr:
             return "is not in sync"
         # An actor that starts in a larger ISR only changes its role, as after the failure of another node.
-        return "is not running" if len(partition.isr) <= 1 and self._lags(local) else ""
+        return "is not running" if len(partition.isr) <= 1 and self._is_still_starting(local) else ""
 
-    def _of_the_node(self) -> Iterator[str]:
+    def _node_level_reasons(self) -> Iterator[str]:
         state = self._state
         if state.broker_epoch is None:
             yield "not registered with the controller"
@@ -105,17 +105,17 @@ class Readiness:
         if not self._gateways.addresses:
             yield "no gateway listens"
 
-    def _nobody_lags(self) -> bool:
+    def _all_partitions_started(self) -> bool:
         all_of_them = self._state.locals
         while self._lagging:
             local = all_of_them.get(self._lagging[-1])
-            if local is not None and self._lags(local):
+            if local is not None and self._is_still_starting(local):
                 return False
             self._lagging.pop()
-        self._lagging = [key for key, local in all_of_them.items() if self._lags(local)]
+        self._lagging = [key for key, local in all_of_them.items() if self._is_still_starting(local)]
         return not self._lagging
 
-    def _lags(self, local: Local) -> bool:
+    def _is_still_starting(self, local: Local) -> bool:
         """Whether this partition's actor should serve, is about to, and does not yet."""
         state = self._state
-        return state.due(local) and not local.offline and not local.lost and not state.serving(local)
+        return state.needs_actor(local) and not local.offline and not local.lost and not state.is_serving(local)

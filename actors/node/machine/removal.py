@@ -26,7 +26,7 @@ class Directories:
         self._named: dict[str, list[Key]] = {}
         self._of_topic: dict[str, dict[Key, None]] = {}
 
-    def want(self, key: Key) -> Local:
+    def get_or_add_partition(self, key: Key) -> Local:
         """The record of this partition, which is made if there is none."""
         local = self._state.locals.get(key)
         if local is None:
@@ -36,17 +36,17 @@ class Directories:
         return local
 
     def _add(self, local: Local) -> Local:
-        self._state.add(local)
+        self._state.add_partition(local)
         self._of_topic.setdefault(local.topic_id, {})[local.key] = None
         self._named.setdefault(local.directory, []).append(local.key)
         return local
 
-    def drop(self, key: Key) -> list[Key]:
+    def drop_partition(self, key: Key) -> list[Key]:
         """Forget this partition. Returns the other partitions with the same directory name."""
         local = self._state.locals.get(key)
         if local is None:
             return []
-        self._state.drop(local)
+        self._state.drop_partition(local)
         of_topic = self._of_topic[local.topic_id]
         del of_topic[key]
         if not of_topic:
@@ -59,15 +59,15 @@ class Directories:
             del self._owners[local.directory]
         return list(named)
 
-    def of_topic(self, topic_id: str) -> list[Key]:
+    def partitions_of_topic(self, topic_id: str) -> list[Key]:
         """This host's partitions of the topic."""
         return list(self._of_topic.get(topic_id, ()))
 
-    def of_name(self, directory: str) -> list[Key]:
+    def partitions_of_directory(self, directory: str) -> list[Key]:
         """The partitions that have, had or will have this directory."""
         return list(self._named.get(directory, ()))
 
-    def owned_by(self, local: Local) -> bool:
+    def try_claim(self, local: Local) -> bool:
         """Whether this partition owns the directory's name. The partition takes a name that is free."""
         return self._owners.setdefault(local.directory, local.key) == local.key
 
@@ -91,7 +91,7 @@ class Directories:
             )
         )
 
-    def remove_unknown(self, actor: RunningActor) -> None:
+    def remove_orphan_directory(self, actor: RunningActor) -> None:
         """Remove a deleted topic's directory, which an earlier Node's late actor may have made again.
 
         Until the directory is gone, its name is not free, even for a new topic that had already taken the name.
@@ -106,7 +106,7 @@ class Directories:
         self._owners[local.directory] = key
         self.remove(local)
 
-    def set_aside(self, local: Local, now: float) -> bool:
+    def set_aside_lost_log(self, local: Local, now: float) -> bool:
         """Begin a follower's lost log afresh, once this node has left ISR and ELR and another node leads.
 
         Returns whether the controller has to be told (again) that the log is lost.
@@ -115,27 +115,27 @@ class Directories:
         if partition is None or self._state.node in partition.isr or self._state.node in partition.elr:
             if local.retry_at is not None:
                 return False
-            local.retry(now + REFUSED_AGAIN_S)
+            local.schedule_retry(now + REFUSED_AGAIN_S)
             return True
         if partition.leader >= 0 and now >= local.aside_at:
             local.aside_at = now + local.rule.offline_s
             self.remove(local, keep=True)
         elif partition.leader >= 0 and local.retry_at is None:
             # The log is lost again too soon, and no other event will bring the next attempt.
-            local.retry(local.aside_at)
+            local.schedule_retry(local.aside_at)
         return False
 
-    def try_again(self, now: float) -> None:
+    def retry_all_now(self, now: float) -> None:
         """The disk is known to work again: no partition need wait for its next attempt."""
         for local in self._state.locals.values():
             local.aside_at = 0.0
             if local.retry_at is not None:
-                local.retry(now)
+                local.schedule_retry(now)
 
-    def put_aside(self, local: Local, *, failed: bool, now: float) -> None:
+    def on_renamed_aside(self, local: Local, *, failed: bool, now: float) -> None:
         """The rename is over, for a lost log or for a partition that was assigned here again meanwhile."""
         local.removing = False
         if local.lost and failed:
-            local.retry(now + local.rule.offline_s)
+            local.schedule_retry(now + local.rule.offline_s)
         else:
-            local.begin_afresh()
+            local.reset_for_new_log()

@@ -41,7 +41,7 @@ class Replicas(Owner):
     ) -> None:
         self._state, self._outbox = state, outbox
         self._beats, self._gateways, self._companions = beats, gateways, companions
-        self.actors: ActorTable = ActorTable(self, outbox, workers.stop, state.actors)
+        self.actors: ActorTable = ActorTable(self, outbox, workers.stop_actor, state.actors)
         self.directories: Directories = Directories(state, outbox)
         self.updates: Updates = Updates(state, outbox)
         self.starts: Starts = Starts(
@@ -53,8 +53,8 @@ class Replicas(Owner):
 
     def reconcile(self, key: Key, now: float) -> None:
         """Compare one partition's desired state with what runs, and take the next step towards it."""
-        self._take_step(key, now)
-        self._companions.follow(key, now)
+        self._reconcile_replica(key, now)
+        self._companions.on_leader_changed(key, now)
 
     def reconcile_all(self, now: float) -> None:
         """Reconcile all partitions, and end the actors that have none."""
@@ -63,146 +63,148 @@ class Replicas(Owner):
         for actor in list(self._state.actors.values()):
             self._stop_orphan(actor, now)
 
-    def _take_step(self, key: Key, now: float) -> None:
+    def _reconcile_replica(self, key: Key, now: float) -> None:
         local = self._state.locals.get(key)
-        if local is None or not self._state.settled:
+        if local is None or not self._state.can_reconcile:
             return
         partition = self._state.image.partition(*key)
-        holders = self._state.holders(local)
+        holders = self._state.directory_holders(local)
         for actor in holders:
             # An actor that has not said hello may be the right actor; its deadline limits the wait.
             mine = actor.topic_id == local.topic_id
-            if mine and actor.state != "stopping" and not self._state.right(actor, local):
-                hurry = self.actors.crowded and not self._beats.stopping and not self._gateways.leaving
+            if mine and actor.state != "stopping" and not self._state.is_desired_actor(actor, local):
+                hurry = self.actors.has_many_stopping and not self._beats.stopping and not self._gateways.leaving
                 hurry = hurry or bool(local.damage)
                 force = hurry or partition is None or actor.id.kind == FOLLOWER
                 reason = "its log is damaged" if local.damage else "its role or epoch is over"
                 self.actors.stop(actor, now, force=force, reason=reason)
                 if actor.epoch is not None:
-                    self._outbox.emit(ToGateways(message=local.stopped(actor.epoch)))
+                    self._outbox.emit(ToGateways(message=local.stopped_message(actor.epoch)))
         if holders or local.removing or local.mending:
             return
         if local.role is None:
-            if self.directories.owned_by(local):
+            if self.directories.try_claim(local):
                 self.directories.remove(local)
             elif not self.directories.is_being_freed(local):
-                self._drop(key, now)
+                self._drop_partition(key, now)
         elif local.damage:
             if not self._gateways.leaving:
-                self.quarantine.go_on(local)
+                self.quarantine.start_repair_if_ready(local)
         elif local.role == FOLLOWER and local.lost:
-            if self.directories.set_aside(local, now):
+            if self.directories.set_aside_lost_log(local, now):
                 self.starts.report_down(local)
         else:
-            self.starts.want(key)
+            self.starts.queue_start(key)
 
     def _stop_orphan(self, actor: RunningActor, now: float) -> None:
         """Kill an actor whose partition no longer exists, or no longer belongs on this node."""
         runs = actor.connected and actor.state != "stopping"
-        if self._state.caught_up and runs and self._local_of(actor) is None:
+        if self._state.caught_up and runs and self._local_partition_of(actor) is None:
             self.actors.stop(actor, now, force=True, reason="its partition is not on this node any more")
 
-    def removed(self, event: DirectoryRemoved, now: float) -> None:
+    def on_directory_removed(self, event: DirectoryRemoved, now: float) -> None:
         """A partition's directory is out of the way, or its rename has failed."""
         key = (event.topic_id, event.partition)
         local = self._state.locals.get(key)
         if local is not None and local.role is None:
-            self._drop(key, now)
+            self._drop_partition(key, now)
         elif local is not None:
-            self.directories.put_aside(local, failed=event.failed, now=now)
+            self.directories.on_renamed_aside(local, failed=event.failed, now=now)
             self.reconcile(key, now)
 
-    def found_stray(self, key: Key, now: float) -> None:
+    def on_stray_directory(self, key: Key, now: float) -> None:
         """Remove a directory that is assigned elsewhere. If the partition comes back meanwhile, its start waits."""
         if self._state.image.topic_by_id(key[0]) is not None and self._state.caught_up:
-            self.directories.want(key)
+            self.directories.get_or_add_partition(key)
             self.reconcile(key, now)
 
-    def _drop(self, key: Key, now: float) -> None:
+    def _drop_partition(self, key: Key, now: float) -> None:
         """Forget this partition. Other partitions that wait for its directory's name may go on."""
         self.starts.forget(key)
         # Partitions that are to be removed come first: the files in the directory may be theirs.
-        for other in sorted(self.directories.drop(key), key=lambda other: self._state.locals[other].role is not None):
+        for other in sorted(
+            self.directories.drop_partition(key), key=lambda other: self._state.locals[other].role is not None
+        ):
             self.reconcile(other, now)
 
-    def elapsed(self, now: float) -> None:
+    def on_timer(self, now: float) -> None:
         """Try again where a pause is over, and deal with overdue actors."""
-        self.starts.downs.elapsed(now)
-        for local in self._state.retries.due(now):
+        self.starts.downs.on_timer(now)
+        for local in self._state.retries.pop_due(now):
             if local.retry_at is not None and local.retry_at <= now:
                 local.retry_at = None
                 self.reconcile(local.key, now)
-        self.actors.elapsed(now)
+        self.actors.on_timer(now)
 
     # What the actors do
 
-    def on_greeted(self, actor: RunningActor, now: float) -> None:
+    def on_actor_connected(self, actor: RunningActor, now: float) -> None:
         """A Partition or Replica has connected, and is not on its way out."""
-        local = self._local_of(actor)
+        local = self._local_partition_of(actor)
         if local is not None:
-            self.directories.owned_by(local)
+            self.directories.try_claim(local)
             self.reconcile(local.key, now)
-            self.updates.configure(local)
-            self.updates.slice(local)
+            self.updates.send_config(local)
+            self.updates.send_slice_if_changed(local)
         else:
             self._stop_orphan(actor, now)
 
-    def on_reported(self, actor: RunningActor, change: m.StateChanged, now: float) -> None:
+    def on_state_reported(self, actor: RunningActor, change: m.StateChanged, now: float) -> None:
         """A Partition or Replica reports its state."""
-        local = self._local_of(actor)
+        local = self._local_partition_of(actor)
         if local is None:
             return
         if change.state == "failed":
             local.cause = change.cause
             if change.code == CorruptMessageError.code:
-                self.quarantine.admit(local, change.cause)
+                self.quarantine.mark_damaged(local, change.cause)
             elif change.code:
-                self._lose(local, change.code, now)
+                self._take_offline(local, change.code, now)
         elif actor.state == "running" and actor.id.kind == local.role:
-            local.note_running()
+            local.clear_failures()
             local.lost = False
             if actor.epoch is not None:
                 running = m.PartitionRunning(topic_id=local.topic_id, partition=local.partition, epoch=actor.epoch)
                 self._outbox.emit(ToGateways(message=running))
-                self._companions.follow(local.key, now)
+                self._companions.on_leader_changed(local.key, now)
 
     def on_exited(self, actor: RunningActor, event: m.ActorExited, now: float) -> None:
         """A Partition or Replica has ended, by order or by itself."""
-        self.directories.remove_unknown(actor)
-        for key in self.directories.of_name(actor.id.directory):
+        self.directories.remove_orphan_directory(actor)
+        for key in self.directories.partitions_of_directory(actor.id.directory):
             local = self._state.locals.get(key)
             if local is None:
                 continue  # dropped together with an earlier partition of this name
             if actor.topic_id == local.topic_id:
                 if actor.state != "stopping" and event.status != EXIT_MOVED:
-                    self._failed(local, actor, event, now)
+                    self._on_actor_failed(local, actor, event, now)
                 if actor.id.kind == LEADER and actor.epoch is not None:
-                    self._outbox.emit(ToGateways(message=local.stopped(actor.epoch)))
+                    self._outbox.emit(ToGateways(message=local.stopped_message(actor.epoch)))
             self.reconcile(key, now)
 
-    def _failed(self, local: Local, actor: RunningActor, event: m.ActorExited, now: float) -> None:
+    def _on_actor_failed(self, local: Local, actor: RunningActor, event: m.ActorExited, now: float) -> None:
         """The actor has ended by itself: decide on its back-off, its log, and a report to the controller."""
-        local.note_exit(actor, event, now)
+        local.record_exit(actor, event, now)
         if event.status == EXIT_DAMAGED:
-            self.quarantine.admit(local, "its actor has met damage")
+            self.quarantine.mark_damaged(local, "its actor has met damage")
         elif event.status == EXIT_STORAGE:
-            self._lose(local, KafkaStorageError.code, now)
+            self._take_offline(local, KafkaStorageError.code, now)
         if local.lost or local.retry_at is not None or not actor.ran:
             self.starts.report_down(local)
 
-    def _lose(self, local: Local, code: int, now: float) -> None:
+    def _take_offline(self, local: Local, code: int, now: float) -> None:
         """Take the partition offline: a restart would not help. A failed log with other replicas counts as lost."""
         local.go_offline(now, code)
         partition = self._state.image.partition(*local.key)
         local.lost = code == KafkaStorageError.code and partition is not None and len(partition.replicas) > 1
 
-    def on_late(self, actor: RunningActor, now: float) -> None:
+    def on_actor_timeout(self, actor: RunningActor, now: float) -> None:
         """Report a leader that recovers for long, or a follower that does not make way: another replica may lead."""
-        local = self._local_of(actor)
+        local = self._local_partition_of(actor)
         if local is not None and local.role == LEADER:
             self.starts.report_down(local)
 
-    def _local_of(self, actor: RunningActor) -> Local | None:
+    def _local_partition_of(self, actor: RunningActor) -> Local | None:
         if actor.topic_id is None or actor.partition is None:
             return None
         return self._state.locals.get((actor.topic_id, actor.partition))

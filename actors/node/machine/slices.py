@@ -20,7 +20,7 @@ from ...metadata.image import (
     PartitionChanged,
 )
 from ...metadata.tiers import TierEnded, TierStarted
-from .throttles import FOLLOWER_RATE, FOLLOWERS, LEADER_RATE, LEADERS, Shares, throttle_of
+from .throttles import FOLLOWER_RATE, FOLLOWERS, LEADER_RATE, LEADERS, Shares, replica_throttle_rate
 
 _THROTTLES = frozenset((LEADERS, LEADER_RATE, FOLLOWERS, FOLLOWER_RATE))
 
@@ -31,11 +31,11 @@ class SlicePeers:
     def __init__(self, node: int) -> None:
         self.node = node
         self._changed = -1
-        # Whether all nodes know ``LogReport``, as of the last ``among``.
+        # Whether all nodes know ``LogReport``, as of the last ``peers_for``.
         self.all_report: bool = False
         self._known: dict[tuple[int, ...], dict[int, m.Peer]] = {}
 
-    def among(self, image: MetadataImage, replicas: list[int]) -> dict[int, m.Peer]:
+    def peers_for(self, image: MetadataImage, replicas: list[int]) -> dict[int, m.Peer]:
         """The peers of a partition with these replicas."""
         if self._changed != image.brokers_changed:
             self._changed = image.brokers_changed
@@ -48,7 +48,7 @@ class SlicePeers:
                     host=broker.cluster_host,
                     port=broker.cluster_port,
                     broker_epoch=broker.broker_epoch,
-                    eligible=image.eligible(peer),
+                    eligible=image.is_eligible(peer),
                 )
                 for peer in replicas
                 if peer != self.node and (broker := image.brokers.get(peer)) is not None
@@ -70,13 +70,15 @@ def make_slice(
         replicas=state.replicas,
         isr=state.isr,
         broker_epoch=broker_epoch,
-        peers=peers.among(image, state.replicas),
+        peers=peers.peers_for(image, state.replicas),
         applied=applied,
-        throttle=0 if topic is None else throttle_of(image, topic, state, peers.node, among),
+        throttle=0 if topic is None else replica_throttle_rate(image, topic, state, peers.node, among),
         recovering=state.recovering,
         elr=state.elr,
-        report_end=state.compares and not state.has_reported(peers.node),
-        report_loss=topic is not None and peers.all_report and f"{topic.name}-{state.partition}" not in image.losses,
+        report_end=state.needs_log_comparison and not state.has_reported_log_end(peers.node),
+        report_loss=topic is not None
+        and peers.all_report
+        and f"{topic.name}-{state.partition}" not in image.unacknowledged_losses,
         epoch_gap=state.epoch_gap,
         journal=bool(image.features.get(JOURNAL)),
         tier_id=image.tier_id(state.topic_id),
@@ -84,7 +86,7 @@ def make_slice(
     )
 
 
-def same(previous: m.Slice | None, other: m.Slice) -> bool:
+def is_same_slice(previous: m.Slice | None, other: m.Slice) -> bool:
     """Whether two slices are equal apart from ``applied``."""
     return previous is not None and msgspec.structs.replace(previous, applied=other.applied) == other
 
@@ -99,7 +101,7 @@ class Dirty:
         self._losses: list[str] = []
         self._topics: list[str] = []
 
-    def note(self, record: MetadataRecord) -> None:
+    def mark_affected(self, record: MetadataRecord) -> None:
         """This record has been applied."""
         match record:
             case PartitionChanged():
@@ -117,7 +119,7 @@ class Dirty:
             case _:
                 pass
 
-    def take(self, keys: Iterable[Key], image: MetadataImage) -> list[Key]:
+    def pop_dirty_keys(self, keys: Iterable[Key], image: MetadataImage) -> list[Key]:
         """The keys whose slices may have changed. These keys count as clean from now on."""
         while self._losses:
             name, _, partition = self._losses.pop().rpartition("-")

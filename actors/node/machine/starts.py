@@ -60,20 +60,20 @@ class Starts:
         self.grants.forget(key)
         self.downs.forget(key)
 
-    def want(self, key: Key) -> None:
+    def queue_start(self, key: Key) -> None:
         """Queue this partition's start, or a request for its epoch, unless something else must come first."""
         local, partition = self._state.locals[key], self._state.image.partition(*key)
         if partition is None or local.role is None or local.retry_at is not None or not self._may_start(local):
             return
         if local.role == LEADER and local.unused_epoch != partition.leader_epoch:
-            self.grants.wish(key)
+            self.grants.queue_epoch_request(key)
         else:
             self._queues[HURRIED if local.role == LEADER and key in self._hurried else local.role][key] = None
 
-    def hurry(self, key: Key) -> None:
+    def prioritize(self, key: Key) -> None:
         """A client waits for this partition: its next leader here starts before the others."""
         # The gateway may have read more of the metadata log than a Node that has just started.
-        if key in self._state.locals or not self._state.settled:
+        if key in self._state.locals or not self._state.can_reconcile:
             self._hurried.add(key)
         if key in self._queues[LEADER]:
             del self._queues[LEADER][key]
@@ -81,12 +81,17 @@ class Starts:
 
     def _may_start(self, local: Local) -> bool:
         state = self._state
-        if not state.settled or not state.due(local) or local.removing or self.downs.waits(local.key):
+        if (
+            not state.can_reconcile
+            or not state.needs_actor(local)
+            or local.removing
+            or self.downs.is_pending(local.key)
+        ):
             return False
         # When the host is about to be stopped, no leader counts on its followers any more.
         if local.damage or (local.role == FOLLOWER and (local.lost or self._beats.stopping)):
             return False
-        return not self._state.holders(local) and self._directories.owned_by(local)
+        return not self._state.directory_holders(local) and self._directories.try_claim(local)
 
     # The controller
 
@@ -96,52 +101,52 @@ class Starts:
         partition = image.partition(*local.key)
         if partition is None or len(partition.replicas) < 2:
             return
-        if local.damage and local.maybe_torn and partition.compares:
+        if local.damage and local.maybe_torn and partition.needs_log_comparison:
             return  # this may be the only good copy, so it stays in the ELR while it is mended
-        others = any(node != self._state.node and image.eligible(node) for node in (*partition.isr, *partition.elr))
+        others = any(node != self._state.node and image.is_eligible(node) for node in (*partition.isr, *partition.elr))
         if local.lost or local.damage or (local.role == LEADER and others):
-            self.downs.wish(local.key, lost=local.lost, damaged=bool(local.damage))
+            self.downs.queue_report(local.key, lost=local.lost, damaged=bool(local.damage))
 
-    def settle(self, now: float) -> list[Key]:
+    def finish_applied_requests(self, now: float) -> list[Key]:
         """End the requests whose outcome is applied. Returns the partitions about which the controller has decided."""
-        for key in self.grants.settled(self._state.applied):
-            self._grant_again(key, now, GRANT_AGAIN_S)
-        return self.downs.settled(self._state.applied)
+        for key in self.grants.finish_if_applied(self._state.applied):
+            self._schedule_grant_retry(key, now, GRANT_AGAIN_S)
+        return self.downs.finish_if_applied(self._state.applied)
 
-    def refused(self, event: AskFailed, now: float) -> list[Key]:
+    def on_request_failed(self, event: AskFailed, now: float) -> list[Key]:
         """Handle a failed request, which may have been committed anyway. Returns the partitions to look at again."""
         if isinstance(event.request, ReplicasDown):
-            return self.downs.failed(now + REFUSED_AGAIN_S)
-        for key in self.grants.end():
-            self._grant_again(key, now, REFUSED_AGAIN_S if event.code else GRANT_AGAIN_S)
+            return self.downs.on_request_failed(now + REFUSED_AGAIN_S)
+        for key in self.grants.finish_request():
+            self._schedule_grant_retry(key, now, REFUSED_AGAIN_S if event.code else GRANT_AGAIN_S)
         return []
 
-    def _grant_again(self, key: Key, now: float, pause_s: float) -> None:
+    def _schedule_grant_retry(self, key: Key, now: float, pause_s: float) -> None:
         """The partition's request is over. Without a new epoch, the next request follows after a pause."""
         local, partition = self._state.locals.get(key), self._state.image.partition(*key)
-        if local is None or local.role != LEADER or partition is None or self._state.holders(local):
+        if local is None or local.role != LEADER or partition is None or self._state.directory_holders(local):
             return
         if local.unused_epoch == partition.leader_epoch:
-            self.want(key)
+            self.queue_start(key)
         else:
-            local.retry(max(local.retry_at or 0.0, now + pause_s))
+            local.schedule_retry(max(local.retry_at or 0.0, now + pause_s))
 
     # Starting
 
-    def ask(self) -> None:
+    def send_controller_requests(self) -> None:
         """Send the waiting reports and requests for epochs to the controller."""
         state = self._state
         if state.broker_epoch is not None:
-            down = self.downs.request(state.node, state.broker_epoch, self._epoch)
-            grant = self.grants.request(state.node, state.broker_epoch, self._seen_epoch)
+            down = self.downs.next_request(state.node, state.broker_epoch, self._leader_epoch)
+            grant = self.grants.next_request(state.node, state.broker_epoch, self._epoch_for_grant_request)
             for request in (down, grant):
                 if request is not None:
                     self._outbox.emit(request)
 
-    def pump(self, now: float) -> int:
+    def start_waiting(self, now: float) -> int:
         """Start waiting actors, up to the limit of concurrent starts. Returns how many more may start."""
         state = self._state
-        room = self.starts_max - self._actors.starting
+        room = self.starts_max - self._actors.starting_count
         for queue in self._queues.values():
             # Without a registration there is no slice to start with.
             while queue and room > 0 and state.broker_epoch is not None:
@@ -149,15 +154,15 @@ class Starts:
                 room -= self._start(key, now)
         return room
 
-    def _epoch(self, key: Key) -> int | None:
+    def _leader_epoch(self, key: Key) -> int | None:
         local, partition = self._state.locals.get(key), self._state.image.partition(*key)
         return None if local is None or local.role is None or partition is None else partition.leader_epoch
 
-    def _seen_epoch(self, key: Key) -> int | None:
+    def _epoch_for_grant_request(self, key: Key) -> int | None:
         local = self._state.locals.get(key)
         if local is None or local.role != LEADER or not self._may_start(local):
             return None
-        return self._epoch(key)
+        return self._leader_epoch(key)
 
     def _start(self, key: Key, now: float) -> bool:
         state = self._state
@@ -180,6 +185,6 @@ class Starts:
             slice=self._updates.slice_of(key),
             restarts=local.restarts,
         )
-        self._actors.asked(RunningActor.of(start), now)
-        self._workers.start(start, now)
+        self._actors.on_start_requested(RunningActor.from_start(start), now)
+        self._workers.start_actor(start, now)
         return True

@@ -32,27 +32,27 @@ class NodeState:
 
     # Changes
 
-    def accepts(self, event: m.Committed) -> bool:
+    def accept_metadata(self, event: m.Committed) -> bool:
         """Note the quorum's leader. False for a snapshot that goes back: what it lacks would be removed from here."""
         self.quorum_leader = event.leader
-        return not (event.snapshot and self.image.goes_back(self.applied, event.next_offset, event.records))
+        return not (event.snapshot and self.image.is_stale_snapshot(self.applied, event.next_offset, event.records))
 
     def restore(self, snapshot: m.Committed) -> None:
         """Replace the image."""
-        self.image = self.image.restored(snapshot.records)
+        self.image = self.image.build_from_snapshot(snapshot.records)
 
-    def advance(self, next_offset: int) -> None:
+    def advance_applied_offset(self, next_offset: int) -> None:
         """The image has all records below this offset."""
         self.applied = max(self.applied, next_offset)
 
-    def catch_up(self) -> bool:
+    def try_mark_caught_up(self) -> bool:
         """Whether this Node has caught up just now."""
-        if self.caught_up or not self.is_fresh(self.applied):
+        if self.caught_up or not self.is_committed_since_start(self.applied):
             return False
         self.caught_up = True
         return True
 
-    def register(self, event: m.NodeRegistered) -> None:
+    def on_registered(self, event: m.NodeRegistered) -> None:
         """The controller has answered a registration."""
         self.broker_epoch = event.broker_epoch
         if self._fresh_from is None:
@@ -62,28 +62,28 @@ class NodeState:
         """The controller has refused this node's broker epoch."""
         self.broker_epoch = None
 
-    def note_listed(self) -> None:
+    def mark_actors_listed(self) -> None:
         """The Supervisor's list has come."""
         self.listed = True
 
-    def add(self, local: Local) -> None:
+    def add_partition(self, local: Local) -> None:
         """Add a partition that this host holds, or has to remove."""
         self.locals[local.key] = local
         local.retries = self.retries
 
-    def drop(self, local: Local) -> None:
+    def drop_partition(self, local: Local) -> None:
         """Forget this partition."""
         del self.locals[local.key]
         local.retry_at = None
 
     # Questions
 
-    def is_fresh(self, offset: int) -> bool:
+    def is_committed_since_start(self, offset: int) -> bool:
         """Whether a record at this offset is committed while this Node lives."""
         return self._fresh_from is not None and offset >= self._fresh_from
 
     @property
-    def settled(self) -> bool:
+    def can_reconcile(self) -> bool:
         """Whether it is known what should run here and what does."""
         return self.caught_up and self.listed
 
@@ -94,11 +94,11 @@ class NodeState:
         return broker is None or broker.broker_epoch != self.broker_epoch or self.node in self.image.fenced
 
     @property
-    def alone(self) -> bool:
+    def is_only_eligible_node(self) -> bool:
         """Whether no other node could lead."""
-        return not any(self.image.eligible(node) for node in self.image.brokers if node != self.node)
+        return not any(self.image.is_eligible(node) for node in self.image.brokers if node != self.node)
 
-    def role(self, partition: PartitionChanged | None) -> str | None:
+    def desired_role(self, partition: PartitionChanged | None) -> str | None:
         """The kind of actor that this node should run for the partition."""
         if partition is None:
             return None
@@ -106,12 +106,12 @@ class NodeState:
             return LEADER
         return FOLLOWER if self.node in partition.replicas else None
 
-    def due(self, local: Local) -> bool:
+    def needs_actor(self, local: Local) -> bool:
         """Whether an actor should run for this partition now. Without a leader, followers only report their logs."""
         partition = self.image.partition(*local.key)
         if local.role is None or partition is None:
             return False
-        return local.role == LEADER or partition.leader >= 0 or partition.compares
+        return local.role == LEADER or partition.leader >= 0 or partition.needs_log_comparison
 
     def is_spare(self, local: Local) -> bool:
         """Whether another replica leads, and no election counts on this one."""
@@ -120,26 +120,26 @@ class NodeState:
             return False
         return self.node not in (*partition.isr, *partition.elr)
 
-    def holders(self, local: Local) -> list[RunningActor]:
+    def directory_holders(self, local: Local) -> list[RunningActor]:
         """The actors that hold this partition's directory, or are about to."""
         found = (self.actors.get(f"{LEADER}/{local.directory}"), self.actors.get(f"{FOLLOWER}/{local.directory}"))
         return [actor for actor in found if actor is not None]
 
-    def right(self, actor: RunningActor, local: Local) -> bool:
+    def is_desired_actor(self, actor: RunningActor, local: Local) -> bool:
         """Whether the metadata log wants this actor for the partition."""
         partition = self.image.partition(*local.key)
         if partition is None or local.damage or actor.topic_id != local.topic_id or actor.id.kind != local.role:
             return False
         return actor.id.kind == FOLLOWER or actor.epoch == partition.leader_epoch
 
-    def serving(self, local: Local) -> bool:
+    def is_serving(self, local: Local) -> bool:
         """Whether the right actor runs for this partition."""
         actor = self.actors.get(local.actor)
-        return actor is not None and actor.state == "running" and self.right(actor, local)
+        return actor is not None and actor.state == "running" and self.is_desired_actor(actor, local)
 
     def serving_epoch(self, key: Key) -> int | None:
         """The epoch in which this host's leader of the partition serves now."""
         local = self.locals.get(key)
-        if local is None or local.role != LEADER or not self.serving(local):
+        if local is None or local.role != LEADER or not self.is_serving(local):
             return None
         return self.actors[local.actor].epoch

@@ -12,9 +12,9 @@ from ...metadata.image import Key, MetadataImage
 from .events import Tell
 from .local import Local, RunningActor
 from .outbox import Outbox
-from .slices import Dirty, SlicePeers, make_slice, same
+from .slices import Dirty, SlicePeers, is_same_slice, make_slice
 from .state import NodeState
-from .throttles import NOBODY, Shares, shares
+from .throttles import NOBODY, Shares, count_throttled_replicas
 
 
 class Updates:
@@ -29,9 +29,9 @@ class Updates:
         self._shares_of: tuple[MetadataImage, int] | None = None
         self._shared: Shares = NOBODY
 
-    def configure(self, local: Local | None) -> None:
+    def send_config(self, local: Local | None) -> None:
         """Send the actor its topic's configuration, if the actor may have an older configuration and is connected."""
-        actor = self._reachable(local)
+        actor = self._reachable_actor(local)
         if local is None or actor is None:
             return
         configs = self._state.image.topic_configs(local.topic)
@@ -40,40 +40,40 @@ class Updates:
             message = m.Configure(configs=configs)
             self._outbox.emit(Tell(actor=actor.name, incarnation=actor.incarnation, message=message))
 
-    def configure_all(self) -> None:
+    def send_all_configs(self) -> None:
         """Any topic's configuration may have changed."""
         for local in self._state.locals.values():
-            self.configure(local)
+            self.send_config(local)
 
-    def slices(self) -> None:
+    def send_changed_slices(self) -> None:
         """Tell the actors what has changed of their partitions, all at once."""
         if self._state.caught_up and self._state.broker_epoch is not None:
-            among = self._among()
+            among = self._throttle_shares()
             # One replica more or less, and each of the others has another part of the rate.
             self.dirty.everything = self.dirty.everything or among != self._shared
             self._shared = among
-            for key in self.dirty.take(self._state.locals, self._state.image):
+            for key in self.dirty.pop_dirty_keys(self._state.locals, self._state.image):
                 local = self._state.locals.get(key)
                 if local is not None:
-                    self.slice(local)
+                    self.send_slice_if_changed(local)
 
-    def _among(self) -> Shares:
+    def _throttle_shares(self) -> Shares:
         """The shares of the throttles, counted once for all slices of one image."""
         image = self._state.image
         if self._shares_of != (image, image.version):
-            self._shares, self._shares_of = shares(image), (image, image.version)
+            self._shares, self._shares_of = count_throttled_replicas(image), (image, image.version)
         return self._shares
 
-    def slice(self, local: Local) -> None:
+    def send_slice_if_changed(self, local: Local) -> None:
         """Send this partition's actor its slice, if the slice has changed."""
-        actor, state = self._reachable(local), self._state
+        actor, state = self._reachable_actor(local), self._state
         if actor is None:
             return
         last = actor.slice
         if last is not None and (last.applied, last.broker_epoch) == (state.applied, state.broker_epoch):
             return
         newest = self.slice_of(local.key)
-        if newest is not None and not same(last, newest):
+        if newest is not None and not is_same_slice(last, newest):
             actor.slice = newest
             self._outbox.emit(Tell(actor=actor.name, incarnation=actor.incarnation, message=newest))
 
@@ -83,13 +83,15 @@ class Updates:
         partition = state.image.partition(*key)
         if partition is None or state.broker_epoch is None:
             return None
-        return make_slice(state.image, self._peers, state.broker_epoch, state.applied, partition, self._among())
+        return make_slice(
+            state.image, self._peers, state.broker_epoch, state.applied, partition, self._throttle_shares()
+        )
 
-    def _reachable(self, local: Local | None) -> RunningActor | None:
+    def _reachable_actor(self, local: Local | None) -> RunningActor | None:
         """The right actor of this partition, if that actor can get messages now."""
         if not self._state.caught_up:
             return None
         actor = self._state.actors.get(local.actor) if local is not None else None
         if local is None or actor is None or not actor.connected or actor.state == "stopping":
             return None
-        return actor if self._state.right(actor, local) else None
+        return actor if self._state.is_desired_actor(actor, local) else None

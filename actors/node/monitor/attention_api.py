@@ -11,13 +11,13 @@ from logeion.console.access import Need
 from logeion.console.attention import (
     REBALANCES_MS,
     Finding,
-    examine_deleted_jobs,
-    examine_group,
-    examine_rebalances,
+    deleted_job_findings,
+    find_group_problems,
+    find_rebalance_loops,
     format_command,
 )
 from logeion.console.routes import Call, Route
-from logeion.console.time_slices import Recent, mapped
+from logeion.console.time_slices import Recent, map_in_time_slices
 
 from ... import messages as m
 from ...runtime.cluster.permissions import DESCRIBE, GROUP
@@ -26,7 +26,7 @@ from .queries import Listing
 from .rebalances import REBALANCE
 from .service import Monitor
 from .user_rights import UserRights
-from .verdicts import judge_group, restrict_verdicts
+from .verdicts import assess_group_progress, restrict_verdicts
 
 DELETED_JOBS_MS = 3_600_000
 
@@ -40,7 +40,7 @@ class AttentionApi:
         self.routes: list[Route] = [Route("/api/attention", Need.READ, self._list_findings, for_users=True)]
 
     async def _list_findings(self, call: Call) -> object:
-        query, rights, monitor = call.query(Listing), self._users.of(call), self._monitor
+        query, rights, monitor = call.parse_query(Listing), self._users.permissions_for(call), self._monitor
         now_ms = monitor.peers.system.now_ms()
         offsets, (rebalances, _), (deletions, _) = await asyncio.gather(
             self._offsets.get(),
@@ -48,21 +48,23 @@ class AttentionApi:
             list_events(monitor, rights, m.ListEvents(match="group.jobs_deleted", since_ms=now_ms - DELETED_JOBS_MS)),
         )
 
-        def examine(group: m.GroupPositions) -> list[Finding]:
+        def group_findings(group: m.GroupPositions) -> list[Finding]:
             if not rights.allows(DESCRIBE, GROUP, group.group):
                 return []
-            visible = restrict_verdicts(judge_group(monitor.node_state.image, offsets, group), rights)
-            return list(examine_group(group.group, visible.verdicts, group.absent_ms, described=False))
+            visible = restrict_verdicts(assess_group_progress(monitor.node_state.image, offsets, group), rights)
+            return list(find_group_problems(group.group, visible.verdicts, group.absent_ms, described=False))
 
-        findings = list(chain.from_iterable(await mapped(examine, offsets.groups)))
+        findings = list(chain.from_iterable(await map_in_time_slices(group_findings, offsets.groups)))
         # A job joins and leaves at each run, and that is no problem.
         services = {group.group for group in offsets.groups if group.usually_present}
-        findings += examine_rebalances(
+        findings += find_rebalance_loops(
             (event for event in rebalances if event.kind == REBALANCE and event.fields["group"] in services), now_ms
         )
-        findings += examine_deleted_jobs(event for event in deletions if event.kind == "group.jobs_deleted")
+        findings += deleted_job_findings(event for event in deletions if event.kind == "group.jobs_deleted")
         findings.sort(key=lambda finding: (finding.level != "error", finding.name))
-        rows = await mapped(finding_row, (found for found in findings if query.match.lower() in found.name.lower()))
+        rows = await map_in_time_slices(
+            finding_row, (found for found in findings if query.match.lower() in found.name.lower())
+        )
         return {**query.page(rows), "complete": offsets.all_groups, "at_ms": offsets.at_ms}
 
 

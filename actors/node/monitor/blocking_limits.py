@@ -27,19 +27,19 @@ class BlockingLimits:
         self._node = node
         self._blocks: dict[str, _Block] = {}
 
-    def reached(self, report: LimitReached, now: float) -> str:
+    def on_limit_reached(self, report: LimitReached, now: float) -> str:
         """Take a report. Returns the warning, once the limit has blocked clients for long enough."""
         began, before = now - report.waited_s, self._blocks.get(report.setting)
         if before is not None and now - before.last < QUIET_S:
             began = min(began, before.began)
         self._blocks[report.setting] = _Block(began, now, report.cause)
-        return self._warning(report.setting, now)
+        return self._format_warning(report.setting, now)
 
     def warnings(self, now: float) -> list[str]:
         """A sentence for each limit that blocks clients, or has just done so."""
-        return [text for setting in sorted(self._blocks) if (text := self._warning(setting, now))]
+        return [text for setting in sorted(self._blocks) if (text := self._format_warning(setting, now))]
 
-    def _warning(self, setting: str, now: float) -> str:
+    def _format_warning(self, setting: str, now: float) -> str:
         began, last, cause = self._blocks[setting]
         if last - began < BLOCKED_S or now - last >= QUIET_S:
             return ""

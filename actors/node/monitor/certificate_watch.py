@@ -7,7 +7,7 @@ import logging
 from collections.abc import Mapping
 from datetime import UTC, datetime
 
-from logeion.console.host_facts import valid_until
+from logeion.console.host_facts import certificate_expiry
 
 from ...component import Component
 from ...runtime.system import System
@@ -24,8 +24,12 @@ READ_S = 0.5
 
 def read_certificate_ends(config: Config) -> dict[str, float | None]:
     """When each file of certificates or authorities expires; None if it is unreadable. Blocking."""
-    ends = {file: valid_until(file, authorities=True) for file in (config.tls.ca_file, config.cluster.ca_file) if file}
-    return ends | {file: valid_until(file) for file in config.cert_files()}
+    ends = {
+        file: certificate_expiry(file, authorities=True)
+        for file in (config.tls.ca_file, config.cluster.ca_file)
+        if file
+    }
+    return ends | {file: certificate_expiry(file) for file in config.cert_files()}
 
 
 def certificate_warnings(node: int, ends: Mapping[str, float | None], now_s: float) -> list[str]:
@@ -57,7 +61,7 @@ class CertificateWatch(Component):
         return list(self._logged_at)
 
     def _on_timer(self) -> None:
-        self.after(CHECK_S, self._on_timer)
+        self.call_later(CHECK_S, self._on_timer)
         self._start_check()
 
     def _start_check(self) -> asyncio.Task[None]:
@@ -69,7 +73,7 @@ class CertificateWatch(Component):
         ends = await asyncio.to_thread(read_certificate_ends, self._config)
         now = self.loop.time()
         recent = {text: at for text, at in self._logged_at.items() if now - at < DAY_S}
-        found = certificate_warnings(self._node, ends, self._system.true_ms() / 1000)
+        found = certificate_warnings(self._node, ends, self._system.unskewed_now_ms() / 1000)
         self._logged_at = {text: recent.get(text, now) for text in found}
         for text in found:
             if text not in recent:

@@ -42,7 +42,7 @@ _LEVELS: tuple[Level, ...] = get_args(Level)
 _SECURITY: dict[type, str] = {AclChanged: "an ACL", CredentialChanged: "a user's credential", QuotaChanged: "a quota"}
 
 
-def is_asked_for(event: Event, asked: m.ListEvents) -> bool:
+def matches_query(event: Event, asked: m.ListEvents) -> bool:
     """Whether the event has the question's text and group."""
     return (asked.match in event.kind or asked.match in event.text) and asked.group in ("", event.fields.get("group"))
 
@@ -70,7 +70,7 @@ class Chronicle:
         self.gaps: dict[str, list[int]] = defaultdict(lambda: [0] * (len(GAPS) + 1))
         self.gaps_s: dict[str, float] = defaultdict(float)
 
-    def events(self, asked: m.ListEvents, *, own: bool = False) -> list[Event]:
+    def list_events(self, asked: m.ListEvents, *, own: bool = False) -> list[Event]:
         """The newest matching events, oldest first; with ``own`` only those that other nodes do not know."""
         levels = _LEVELS[_LEVELS.index(asked.level) :]
         found = sorted(
@@ -78,12 +78,12 @@ class Chronicle:
             for kind, kept in self._kept.items()
             if (not own or kind.startswith(OWN)) and (asked.acts or not kind.startswith(ACTS))
             if asked.rebalances or kind != REBALANCE
-            for number, event in kept.since(asked.since_ms)
-            if event.level in levels and is_asked_for(event, asked)
+            for number, event in kept.items_since(asked.since_ms)
+            if event.level in levels and matches_query(event, asked)
         )
         return [event for _, event in found[-asked.limit :]]
 
-    def _note(
+    def _add_event(
         self, level: Level, kind: str, text: str, logged: bool = True, /, **fields: int | str | list[int]
     ) -> Event:
         event = Event(self._now_ms(), self._node, level, kind, text, fields)
@@ -96,121 +96,127 @@ class Chronicle:
 
     # The metadata log
 
-    def members(self, image: md.MetadataImage, quorum_leader: int) -> None:
+    def record_membership_changes(self, image: md.MetadataImage, quorum_leader: int) -> None:
         """Note the changes of the nodes and of the quorum's leader. A new registration's fencing is no event."""
         if quorum_leader != self._quorum_leader:
             self._quorum_leader = quorum_leader
             who = f"node {quorum_leader}" if quorum_leader >= 0 else "no node"
-            self._note("info", "quorum.leader", f"{who} leads the metadata quorum", leader=quorum_leader)
+            self._add_event("info", "quorum.leader", f"{who} leads the metadata quorum", leader=quorum_leader)
         inside = {node: broker.broker_epoch for node, broker in image.brokers.items() if node not in image.fenced}
         for node in sorted(inside.keys() - self._inside.keys()):
-            self._note("info", "node.unfenced", f"node {node} is let in", node=node)
+            self._add_event("info", "node.unfenced", f"node {node} is let in", node=node)
         for node in sorted(self._inside.keys() - inside.keys()):
             broker = image.brokers.get(node)
             if broker is None:
-                self._note("info", "node.unregistered", f"node {node} is unregistered", node=node)
+                self._add_event("info", "node.unregistered", f"node {node} is unregistered", node=node)
             elif broker.broker_epoch == self._inside[node]:
                 level: Level = "info" if node in image.shutting_down else "warning"
-                self._note(level, "node.fenced", f"node {node} is fenced", node=node)
+                self._add_event(level, "node.fenced", f"node {node} is fenced", node=node)
         self._inside = inside
-        self._note_safety(image)
+        self._record_safety_change(image)
 
-    def _note_safety(self, image: md.MetadataImage) -> None:
+    def _record_safety_change(self, image: md.MetadataImage) -> None:
         """Note the cluster's safety settings when they change. Those of a single node are its own, and no news."""
-        text = safety.described(image.safety)
+        text = safety.format_settings(image.safety)
         if text and text != self._safety and (self._safety or len(image.brokers) > 1):
             self._safety = text
             level: Level = "warning" if any(setting.overruled for setting in image.safety.values()) else "info"
-            self._note(level, "safety.adopted", f"all nodes use the safest settings that any node has: {text}")
+            self._add_event(level, "safety.adopted", f"all nodes use the safest settings that any node has: {text}")
 
-    def record(self, image: md.MetadataImage, record: md.MetadataRecord) -> None:
+    def on_metadata_record(self, image: md.MetadataImage, record: md.MetadataRecord) -> None:
         """Note a record that is about to be applied. Its event has no value of a setting, and no user's name."""
         logged = self._quorum_leader == self._node
         match record:
             case md.PartitionChanged():
                 before = image.partition(record.topic_id, record.partition)
                 if before is not None:
-                    self._partition(image.topics[record.topic_id].name, before, record, image.shutting_down)
+                    self._record_partition_change(
+                        image.topics[record.topic_id].name, before, record, image.shutting_down
+                    )
             case md.TopicCreated(name=name):
-                self._note("info", "topic.created", f"topic {name} is created", logged, topic=name)
+                self._add_event("info", "topic.created", f"topic {name} is created", logged, topic=name)
             case md.TopicDeleted() if record.topic_id in image.topics:
                 name = image.topics[record.topic_id].name
-                self._note("info", "topic.deleted", f"topic {name} is deleted", logged, topic=name)
+                self._add_event("info", "topic.deleted", f"topic {name} is deleted", logged, topic=name)
             case md.ConfigChanged(resource=md.LOSS, key=subject, value=None):
-                self._note(
+                self._add_event(
                     "info", "loss.acknowledged", f"the loss of {subject} is acknowledged", logged, subject=subject
                 )
             case md.ConfigChanged(resource=md.LOSS, key=subject, value=str(text)):
-                self._note("error", "loss.found", text, logged, subject=subject)
+                self._add_event("error", "loss.found", text, logged, subject=subject)
             case md.ConfigChanged(resource=md.HISTORY | safety.SAFETY):
                 pass
             case md.ConfigChanged(resource=resource, name=name, key=key):
                 text = f"{key} of {resource} {name or '(default)'} is {'reset' if record.value is None else 'set'}"
                 loudness: Level = "debug" if name.startswith("__") else "info"
-                self._note(loudness, "config.changed", text, logged, resource=resource, name=name, key=key)
+                self._add_event(loudness, "config.changed", text, logged, resource=resource, name=name, key=key)
             case md.BrokerRegistered(node=node):
-                self._note("info", "node.registered", f"node {node} has registered", logged, node=node)
+                self._add_event("info", "node.registered", f"node {node} has registered", logged, node=node)
             case md.BrokerChanged(node=node, shutting_down=True, fenced=False):
-                self._note("info", "node.stopping", f"node {node} is stopping", logged, node=node)
+                self._add_event("info", "node.stopping", f"node {node} is stopping", logged, node=node)
             case md.FeatureLevelSet(name=name, level=level):
-                self._note("info", "feature.changed", f"{name} is {level}", logged, feature=name, level=level)
+                self._add_event("info", "feature.changed", f"{name} is {level}", logged, feature=name, level=level)
             case MirrorChanged(definition=definition, state=state):
                 known = image.mirrors.get(definition.name)
                 how = "created" if known is None else "changed" if known.state == state else state
-                self._note("info", "mirror.changed", f"mirror {definition.name} is {how}", logged, name=definition.name)
+                self._add_event(
+                    "info", "mirror.changed", f"mirror {definition.name} is {how}", logged, name=definition.name
+                )
             case MirrorDeleted(name=name):
-                self._note("info", "mirror.changed", f"mirror {name} is deleted", logged, name=name)
+                self._add_event("info", "mirror.changed", f"mirror {name} is deleted", logged, name=name)
             case MirrorStop(partition=partition, state=state) if state and record.topic_id in image.topics:
                 name = image.topics[record.topic_id].name
                 text = f"the copy of {name}-{partition} has stopped: {state}"
-                self._note("error", "mirror.stopped", text, logged, topic=name, partition=partition)
+                self._add_event("error", "mirror.stopped", text, logged, topic=name, partition=partition)
             case _ if type(record) in _SECURITY:
-                self._note("info", "security.changed", f"{_SECURITY[type(record)]} has changed", logged)
+                self._add_event("info", "security.changed", f"{_SECURITY[type(record)]} has changed", logged)
 
-    def _partition(self, topic: str, before: md.PartitionChanged, now: md.PartitionChanged, stopping: set[int]) -> None:
+    def _record_partition_change(
+        self, topic: str, before: md.PartitionChanged, now: md.PartitionChanged, stopping: set[int]
+    ) -> None:
         """What a planned stop or a reassignment does to a partition is no warning."""
         name = f"{topic}-{now.partition}"
         logged = self._node == (now.leader if now.leader >= 0 else self._quorum_leader)
 
-        def note(level: Level, kind: str, text: str, **fields: int | list[int]) -> None:
-            self._note(level, f"partition.{kind}", text, logged, topic=topic, partition=now.partition, **fields)
+        def add_event(level: Level, kind: str, text: str, **fields: int | list[int]) -> None:
+            self._add_event(level, f"partition.{kind}", text, logged, topic=topic, partition=now.partition, **fields)
 
         if now.leader < 0 <= before.leader:
-            note("info" if before.leader in stopping else "error", "offline", f"{name} has no leader")
+            add_event("info" if before.leader in stopping else "error", "offline", f"{name} has no leader")
         elif now.leader >= 0 and now.leader_epoch != before.leader_epoch:
             unclean = now.recovering and not before.recovering
             text = f"node {now.leader} leads {name} in epoch {now.leader_epoch}" + " and may lack records" * unclean
-            note("error" if unclean else "info", "leader", text, leader=now.leader, epoch=now.leader_epoch)
+            add_event("error" if unclean else "info", "leader", text, leader=now.leader, epoch=now.leader_epoch)
             # The actor of the other role does not come back.
             self._failed.pop(f"{'replica' if now.leader == self._node else 'partition'}/{name}", None)
-        if now.compares and now.ends != before.ends:
-            awaited = [node for node in now.elr if not now.has_reported(node)]
+        if now.needs_log_comparison and now.ends != before.ends:
+            awaited = [node for node in now.elr if not now.has_reported_log_end(node)]
             text = (
                 f"{name} waits for the log of node {' or '.join(map(str, awaited or now.elr))} before a replica leads"
             )
-            note("info", "waiting", text, nodes=awaited)
+            add_event("info", "waiting", text, nodes=awaited)
         for node in before.isr:
             if node not in now.isr:
                 level: Level = "info" if node in stopping or node not in now.replicas else "warning"
-                note(level, "isr_shrunk", f"node {node} has left the ISR of {name}", node=node, isr=now.isr)
+                add_event(level, "isr_shrunk", f"node {node} has left the ISR of {name}", node=node, isr=now.isr)
         for node in now.isr:
             if node not in before.isr:
-                note("info", "isr_expanded", f"node {node} has joined the ISR of {name}", node=node, isr=now.isr)
+                add_event("info", "isr_expanded", f"node {node} has joined the ISR of {name}", node=node, isr=now.isr)
         if now.replicas != before.replicas:
-            note("info", "replicas", f"{name} has the replicas {now.replicas}", replicas=now.replicas)
+            add_event("info", "replicas", f"{name} has the replicas {now.replicas}", replicas=now.replicas)
 
     # The actors of this node
 
-    def exited(self, exit: m.ActorExited, now: float, *, wanted: bool = False) -> None:
+    def on_actor_exited(self, exit: m.ActorExited, now: float, *, wanted: bool = False) -> None:
         """An actor has ended; ``wanted``: Node has asked for that. The same end may be reported twice."""
         actor, status = exit.actor, exit.status
         if wanted or status in (0, EXIT_MOVED):
-            self._note("debug", "actor.ended", f"{actor} has ended on node {self._node}", actor=actor)
+            self._add_event("debug", "actor.ended", f"{actor} has ended on node {self._node}", actor=actor)
             return
         if status == EXIT_LOST:
             # At a change of the leader, a companion may notice the leader's end before Node asks for its own.
             text = f"{actor} has ended on node {self._node}, because it has lost touch with its partition"
-            self._note("info", "actor.ended", text, actor=actor)
+            self._add_event("info", "actor.ended", text, actor=actor)
             return
         incarnation, since = self._failed.get(actor, (-1, now))
         if incarnation == exit.incarnation:
@@ -220,51 +226,53 @@ class Chronicle:
         self._failed[actor] = (exit.incarnation, since)
         self.failures[kind_of(actor)] += 1
         how = f"was killed by signal {-status}" if status < 0 else f"has failed with status {status}"
-        self._note("warning", "actor.failed", f"{actor} {how} on node {self._node}", actor=actor, status=status)
+        self._add_event("warning", "actor.failed", f"{actor} {how} on node {self._node}", actor=actor, status=status)
 
-    def running(self, actor: str, now: float) -> None:
+    def on_actor_running(self, actor: str, now: float) -> None:
         """An actor reports that it serves."""
         if actor not in self._failed:
-            self._note("debug", "actor.running", f"{actor} runs on node {self._node}", actor=actor)
+            self._add_event("debug", "actor.running", f"{actor} runs on node {self._node}", actor=actor)
             return
         kind, gap_s = kind_of(actor), now - self._failed.pop(actor)[1]
         self.gaps[kind][bisect.bisect_left(GAPS, gap_s)] += 1
         self.gaps_s[kind] += gap_s
         text = f"{actor} runs again on node {self._node} after {gap_s * 1000:.0f} ms"
-        self._note("info", "actor.recovered", text, actor=actor, gap_ms=round(gap_s * 1000))
+        self._add_event("info", "actor.recovered", text, actor=actor, gap_ms=round(gap_s * 1000))
 
-    def replica(self, level: Level, kind: str, name: str, text: str) -> None:
+    def record_replica_event(self, level: Level, kind: str, name: str, text: str) -> None:
         """News of a damaged replica of this node, whose directory has this name."""
         topic, _, partition = name.rpartition("-")
         text = f"the replica of {name} on node {self._node} {text}"
-        self._note(level, f"replica.{kind}", text, topic=topic, partition=int(partition))
+        self._add_event(level, f"replica.{kind}", text, topic=topic, partition=int(partition))
 
     def on_offsets_missed(self, loss: m.OffsetsMissed) -> None:
         """Retention or a trim has deleted records that a consumer group had not read."""
         text = f"group {loss.group!r} has lost {loss.count:,} unread offsets of {loss.topic} to retention or a trim"
-        self._note("warning", "group.deleted_unread", text, group=loss.group, topic=loss.topic, offsets=loss.count)
+        self._add_event("warning", "group.deleted_unread", text, group=loss.group, topic=loss.topic, offsets=loss.count)
 
     def on_jobs_deleted(self, loss: m.JobsDeleted) -> None:
         """Retention or a trim has deleted unfinished jobs of a queue."""
         text = f"queue {loss.group!r} has lost {loss.offsets:,} unfinished offsets of {loss.topic}-{loss.partition}"
-        self._note("warning", "group.jobs_deleted", f"{text} to retention or a trim", **msgspec.structs.asdict(loss))
+        self._add_event(
+            "warning", "group.jobs_deleted", f"{text} to retention or a trim", **msgspec.structs.asdict(loss)
+        )
 
-    def act(self, level: Level, kind: str, user: str, host: str, text: str, **fields: str) -> None:
+    def record_user_action(self, level: Level, kind: str, user: str, host: str, text: str, **fields: str) -> None:
         """A user at this address has done something in the console; without a user, the admin token's holder has."""
         who = f"user {user!r}" if user else "the admin token"
-        self._note(level, ACTS + kind, f"{who} at {host} {text}"[:ACT_MAX], user=user, host=host, **fields)
+        self._add_event(level, ACTS + kind, f"{who} at {host} {text}"[:ACT_MAX], user=user, host=host, **fields)
 
-    def note_rebalance(self, caused: m.RebalanceCaused) -> None:
+    def record_rebalance(self, caused: m.RebalanceCaused) -> None:
         """A group rebalances. That is a warning if the coordinator had to remove a member."""
         level: Level = "warning" if caused.cause in ("expired", "late") else "info"
-        event = self._note(level, REBALANCE, format_rebalance(caused), False, **rebalance_fields(caused))
-        if line := self._rebalance_lines.admit(event):
+        event = self._add_event(level, REBALANCE, format_rebalance(caused), False, **rebalance_fields(caused))
+        if line := self._rebalance_lines.filter_event(event):
             self._write(line)
 
-    def note_expiry(self, expiry: m.OffsetsExpired) -> None:
+    def record_offset_expiry(self, expiry: m.OffsetsExpired) -> None:
         """Committed offsets of a group have expired."""
         text = f"the offsets of group {expiry.group!r} have expired ({expiry.offsets:,}): {expiry.cause}"
-        event = self._note("warning", "group.expired", text, False, group=expiry.group, offsets=expiry.offsets)
+        event = self._add_event("warning", "group.expired", text, False, group=expiry.group, offsets=expiry.offsets)
         self._expired.append(expiry.group)
         minute = event.at_ms // 60_000
         self._expiries_in_minute = self._expiries_in_minute + 1 if minute == self._expiry_minute else 1
@@ -274,8 +282,8 @@ class Chronicle:
         elif self._expiries_in_minute == EXPIRY_LINES:
             self._write(msgspec.structs.replace(event, text=f"{text}. Further expiries of this minute are not logged"))
 
-    def group(self, change: m.GroupChanged) -> None:
+    def on_group_changed(self, change: m.GroupChanged) -> None:
         """A group has a new state."""
         group, state = change.group, change.state
         logged = state != "Dead" or group not in self._expired
-        self._note("info", "group.state", f"group {group} is {state}", logged, group=group, state=state)
+        self._add_event("info", "group.state", f"group {group} is {state}", logged, group=group, state=state)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, Route
-from logeion.console.time_slices import Recent, mapped, next_turn
+from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
 from logeion.console.view import ClusterRow, PartitionRow
 
 from ... import messages as m
@@ -21,8 +21,8 @@ from ...rules.queues_topic import QUEUES_TOPIC
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, TOPIC, Permissions
 from ..machine.figures import cluster_row
 from .events_api import get_events
-from .mirror_figures import describe_all, stops_in
-from .queries import Listing, Named, topic_named
+from .mirror_figures import count_stopped_partitions, describe_all
+from .queries import Listing, Named, require_topic
 from .service import Monitor
 from .tier_figures import Reports, gather_tiers
 from .user_rights import UserRights
@@ -41,44 +41,48 @@ class ClusterApi:
         self._users = users
         self._monitor = monitor
         self._now_ms = monitor.peers.system.now_ms
-        self.logs: Recent[tuple[dict[Key, m.LogEnds], int]] = Recent(self._ask_logs)
-        self._clients = Recent(self._ask_clients)
+        self.logs: Recent[tuple[dict[Key, m.LogEnds], int]] = Recent(self._fetch_log_ends)
+        self._clients = Recent(self._fetch_client_stats)
         self._tiers = Recent(lambda: gather_tiers(monitor.peers, CLIENTS_S))
         self._mirrors = Recent(lambda: describe_all(monitor))
         self._cluster: tuple[tuple[int, int], ClusterRow] | None = None
         self.routes: list[Route] = [
-            Route("/api/overview", Need.READ, self._overview, for_users=True),
-            Route("/api/topics", Need.READ, self._topics, for_users=True),
-            Route("/api/topic", Need.READ, self._topic, for_users=True),
+            Route("/api/overview", Need.READ, self._get_overview, for_users=True),
+            Route("/api/topics", Need.READ, self._list_topics, for_users=True),
+            Route("/api/topic", Need.READ, self._get_topic, for_users=True),
             Route("/api/events", Need.READ, partial(get_events, monitor, users), for_users=True),
         ]
 
-    async def _ask_logs(self) -> tuple[dict[Key, m.LogEnds], int]:
+    async def _fetch_log_ends(self) -> tuple[dict[Key, m.LogEnds], int]:
         at_ms = self._now_ms()
-        return await self._monitor.offsets.logs(), at_ms
+        return await self._monitor.offsets.gather_log_ends(), at_ms
 
-    async def _ask_clients(self) -> tuple[dict[int, m.LogsDescribed | None], int]:
+    async def _fetch_client_stats(self) -> tuple[dict[int, m.LogsDescribed | None], int]:
         at_ms = self._now_ms()
-        return await self._monitor.offsets.nodes(m.DescribeLogs(clients=True), CLIENTS_S), at_ms
+        return await self._monitor.offsets.query_nodes(m.DescribeLogs(clients=True), CLIENTS_S), at_ms
 
     async def _tier_reports(self) -> Reports:
         return await self._tiers.get() if self._monitor.node_state.image.uses_store else {}
 
-    async def _overview(self, call: Call) -> object:
+    async def _get_overview(self, call: Call) -> object:
         asked = self._clients.get(), self._tier_reports(), self._mirrors.get()
         (answers, at_ms), tiers, mirrors = await asyncio.gather(*asked)
         node_state = self._monitor.node_state
         version = (node_state.image.version, node_state.quorum_leader)
         if self._cluster is None or self._cluster[0] != version:
             self._cluster = (version, cluster_row(node_state.image, node_state.quorum_leader))
-        rights, whole = self._users.of(call), self._cluster[1]
-        cluster = msgspec.structs.asdict(whole if rights.access is None else await self._part_of(whole, rights))
+        rights, whole = self._users.permissions_for(call), self._cluster[1]
+        cluster = msgspec.structs.asdict(
+            whole if rights.access is None else await self._restrict_to_visible(whole, rights)
+        )
         figures = rights.allows(DESCRIBE, CLUSTER)
-        nodes = [_with_clients(msgspec.structs.asdict(row), answers, figures) for row in cluster["nodes"]]
+        nodes = [_with_client_stats(msgspec.structs.asdict(row), answers, figures) for row in cluster["nodes"]]
         cluster["hidden"] = cluster["topics"] < whole.topics
         if cluster["hidden"]:
             nodes = [node | {"leads": None, "replicas": None} for node in nodes]
-        problems = {name: {"total": len(cluster[name]), "rows": _named(cluster[name])} for name in PROBLEMS}
+        problems = {
+            name: {"total": len(cluster[name]), "rows": _first_few_partitions(cluster[name])} for name in PROBLEMS
+        }
         stalled = [
             (topic.internal, topic.name, number)
             for answer in filter(None, answers.values())
@@ -91,24 +95,26 @@ class ClusterApi:
         healthy = healthy and not any(node["disk_full"] for node in nodes)
         cluster["has_queues"] = node_state.image.topic(QUEUES_TOPIC) is not None
         cluster["has_mirrors"] = figures and bool(node_state.image.mirrors)
-        cluster["mirror_stops"] = stops_in(node_state.image) if figures else 0
+        cluster["mirror_stops"] = count_stopped_partitions(node_state.image) if figures else 0
         cluster["tiering"] = [text for found in tiers.values() for text in found.problems][:NAMED] if figures else []
         cluster["set_aside"] = [text for found in tiers.values() for text in found.set_aside] if figures else []
         cluster["mirror_problems"] = [each.problem for each in mirrors if each.problem][:NAMED] if figures else []
         healthy = healthy and not (cluster["tiering"] or cluster["mirror_stops"] or cluster["mirror_problems"])
         return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
 
-    async def _described(self, rights: Permissions) -> list[Topic]:
+    async def _visible_topics(self, rights: Permissions) -> list[Topic]:
         """The topics that these rights show."""
         topics = self._monitor.node_state.image.topics.values()
         if rights.access is None:
             return list(topics)
-        found = await mapped(lambda topic: topic if rights.allows(DESCRIBE, TOPIC, topic.name) else None, topics)
+        found = await map_in_time_slices(
+            lambda topic: topic if rights.allows(DESCRIBE, TOPIC, topic.name) else None, topics
+        )
         return list(filter(None, found))
 
-    async def _part_of(self, cluster: ClusterRow, rights: Permissions) -> ClusterRow:
+    async def _restrict_to_visible(self, cluster: ClusterRow, rights: Permissions) -> ClusterRow:
         """The cluster as if it had only the topics that these rights show."""
-        topics = await self._described(rights)
+        topics = await self._visible_topics(rights)
         names = {topic.name for topic in topics}
         rows = {name: [row for row in getattr(cluster, name) if row.topic in names] for name in PROBLEMS}
         rows["under_min_isr"] = [
@@ -126,25 +132,27 @@ class ClusterApi:
             **rows,
         )
 
-    async def _topics(self, call: Call) -> object:
-        query = call.query(Listing)
+    async def _list_topics(self, call: Call) -> object:
+        query = call.parse_query(Listing)
         logs, at_ms = await self.logs.get()
-        rights, match = self._users.of(call), query.match.lower()
+        rights, match = self._users.permissions_for(call), query.match.lower()
 
-        def ranked(topic: Topic) -> tuple[int, bool, str, str, Topic]:
-            problems = (self._problem(topic, state, rights) for state in topic.partitions.values())
+        def rank_topic(topic: Topic) -> tuple[int, bool, str, str, Topic]:
+            problems = (self._partition_problem(topic, state, rights) for state in topic.partitions.values())
             worst = min(problems, key=_RANKS.__getitem__, default="")
             return _RANKS[worst], topic.internal, topic.name, worst, topic
 
-        await next_turn()
+        await wait_for_time_slice()
         ranks = sorted(
-            await mapped(ranked, (row for row in await self._described(rights) if match in row.name.lower()))
+            await map_in_time_slices(
+                rank_topic, (row for row in await self._visible_topics(rights) if match in row.name.lower())
+            )
         )
         page, sizes = ranks[query.skip : query.skip + query.limit], rights.allows(DESCRIBE, CLUSTER)
-        rows = await mapped(lambda row: _topic_row(row[4], row[3], logs, sizes), page)
+        rows = await map_in_time_slices(lambda row: _topic_row(row[4], row[3], logs, sizes), page)
         return {"total": len(ranks), "rows": rows, "at_ms": at_ms}
 
-    def _problem(self, topic: Topic, state: PartitionChanged, rights: Permissions) -> str:
+    def _partition_problem(self, topic: Topic, state: PartitionChanged, rights: Permissions) -> str:
         if state.leader < 0:
             return "offline"
         if len(state.isr) < len(state.replicas) - len(state.adding):
@@ -153,22 +161,22 @@ class ClusterApi:
             return "under_min_isr" if too_few else "under_replicated"
         return "reassigning" if (state.adding or state.removing) and rights.allows(DESCRIBE, CLUSTER) else ""
 
-    async def _topic(self, call: Call) -> object:
-        query = call.query(Named)
-        rights = self._users.need(call, DESCRIBE, TOPIC, query.name)
+    async def _get_topic(self, call: Call) -> object:
+        query = call.parse_query(Named)
+        rights = self._users.require_permission(call, DESCRIBE, TOPIC, query.name)
         sizes = rights.allows(DESCRIBE, CLUSTER)
         (logs, at_ms), reports = await asyncio.gather(self.logs.get(), self._tier_reports())
         image = self._monitor.node_state.image
-        topic = topic_named(image, query.name)
+        topic = require_topic(image, query.name)
         tiers = [row for found in reports.values() for row in found.partitions if sizes and row.topic == topic.name]
         remote = {row.partition: row.remote_bytes for row in tiers if row.remote_bytes >= 0}
         lags = {row.partition: row.lag_bytes for row in tiers if row.lag_bytes >= 0}
 
-        def row(state: PartitionChanged) -> dict[str, Any]:
+        def partition_row(state: PartitionChanged) -> dict[str, Any]:
             log = logs.get((topic.topic_id, state.partition))
             return {
                 "partition": state.partition,
-                "problem": self._problem(topic, state, rights),
+                "problem": self._partition_problem(topic, state, rights),
                 "leader": state.leader if state.leader >= 0 else None,
                 "epoch": state.leader_epoch,
                 "replicas": state.replicas,
@@ -180,22 +188,24 @@ class ClusterApi:
                 "upload_lag": lags.get(state.partition),
             }
 
-        rows = await mapped(row, topic.partitions.values())
+        rows = await map_in_time_slices(partition_row, topic.partitions.values())
         rows.sort(key=lambda row: (_RANKS[row["problem"]], row["partition"]))
         summary = _topic_row(topic, rows[0]["problem"] if rows else "", logs, sizes)
         summary["tiered"] = sizes and topic.topic_id in image.tiers
         summary["remote_size"] = sum(remote.values()) if len(remote) == len(rows) else None
-        may = self._users.on_topic(call, topic.name)
+        may = self._users.allowed_topic_actions(call, topic.name)
         configs = image.topic_configs(topic.name) if "see_settings" in may else None
         return {**summary, **query.page(rows), "configs": configs, "may": may, "at_ms": at_ms}
 
 
-def _named(rows: list[PartitionRow]) -> list[PartitionRow]:
+def _first_few_partitions(rows: list[PartitionRow]) -> list[PartitionRow]:
     """The first few partitions, with those of internal topics last."""
     return heapq.nsmallest(NAMED, rows, key=lambda row: row.topic.startswith("__"))
 
 
-def _with_clients(node: dict[str, Any], answers: dict[int, m.LogsDescribed | None], figures: bool) -> dict[str, Any]:
+def _with_client_stats(
+    node: dict[str, Any], answers: dict[int, m.LogsDescribed | None], figures: bool
+) -> dict[str, Any]:
     answer = answers.get(node["node"])
     if answer is None and node["node"] in answers and node["state"] == "running":
         node["state"] = "unreachable"

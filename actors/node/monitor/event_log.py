@@ -34,7 +34,7 @@ class EventLog(Component):
         self._period, self._written = period, (self._written + 1 if period == self._period else 1)
         if event.kind.startswith(("node.", "quorum.")):
             self._flush()
-            _line(event)
+            _log_event(event)
         elif self._written <= LINES and not self._waiting:
             # Node first acts on the event: clients may wait for that.
             self._soon.append(event)
@@ -43,35 +43,35 @@ class EventLog(Component):
             self._dropped += 1
         else:
             if not self._waiting:
-                self.after(PERIOD_S, self._go_on)
+                self.call_later(PERIOD_S, self._on_timer)
             self._waiting.append(event)
 
     def _flush(self) -> None:
         while self._soon:
-            _line(self._soon.popleft())
+            _log_event(self._soon.popleft())
 
-    def _go_on(self) -> None:
-        self._some()
+    def _on_timer(self) -> None:
+        self._write_next_batch()
         if self._waiting:
-            self.after(PERIOD_S, self._go_on)
+            self.call_later(PERIOD_S, self._on_timer)
         else:
             self.close()
 
-    def _some(self) -> None:
+    def _write_next_batch(self) -> None:
         for _ in range(min(LINES, len(self._waiting))):
-            _line(self._waiting.popleft())
+            _log_event(self._waiting.popleft())
 
     def close(self) -> None:
         """Write a last few lines, and say how many events have no line."""
         self._flush()
-        self._some()
+        self._write_next_batch()
         missing, self._dropped = self._dropped + len(self._waiting), 0
         self._waiting.clear()
         if missing:
             log.info("%d events have no log line, because too many came at once", missing)
 
 
-def _line(event: Event) -> None:
+def _log_event(event: Event) -> None:
     extra = {"structure": {"kind": event.kind, "fields": event.fields}}
     record = log.makeRecord(log.name, _LEVELS[event.level], __file__, 0, event.text, (), None, extra=extra)
     record.created, record.msecs = event.at_ms / 1000, event.at_ms % 1000

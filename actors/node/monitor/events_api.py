@@ -9,11 +9,11 @@ from msgspec.structs import asdict, replace
 from logeion.console.access import Need
 from logeion.console.routes import Call
 from logeion.console.shapes import Event, Level
-from logeion.console.time_slices import mapped, next_turn
+from logeion.console.time_slices import map_in_time_slices, wait_for_time_slice
 
 from ... import messages as m
 from ...runtime.cluster.permissions import EVERYTHING, Permissions
-from .chronicle import is_asked_for
+from .chronicle import matches_query
 from .queries import Limit, Number, Query, Text
 from .service import Monitor
 from .user_rights import UserRights, restrict_event
@@ -35,22 +35,22 @@ class EventsQuery(Query, frozen=True):
 
 async def get_events(monitor: Monitor, users: UserRights, call: Call) -> object:
     """The route."""
-    question = m.ListEvents(**asdict(call.query(EventsQuery)), acts=Need.RECORDS in call.caller.needs)
-    events, silent = await list_events(monitor, users.of(call), question)
+    question = m.ListEvents(**asdict(call.parse_query(EventsQuery)), acts=Need.RECORDS in call.caller.needs)
+    events, silent = await list_events(monitor, users.permissions_for(call), question)
     return {"events": events, "silent": silent}
 
 
 async def list_events(monitor: Monitor, rights: Permissions, wanted: m.ListEvents) -> tuple[list[Event], list[int]]:
     """The events, oldest first, and the nodes that have not answered."""
     question = replace(wanted, rebalances=True, limit=wanted.limit if rights is EVERYTHING else SIFTED)
-    others = monitor.peers.others()
-    asked = (monitor.peers.try_ask(node, m.MONITOR, question, m.EventsListed, EVENTS_S) for node in others)
+    others = monitor.peers.other_unfenced_nodes()
+    asked = (monitor.peers.try_request(node, m.MONITOR, question, m.EventsListed, EVENTS_S) for node in others)
     answers = dict(zip(others, await asyncio.gather(*asked), strict=True))
-    await next_turn()
+    await wait_for_time_slice()
     events = [event for answer in answers.values() if answer for event in answer.events]
-    events = sorted(events + monitor.chronicle.events(question), key=lambda event: event.at_ms)
+    events = sorted(events + monitor.chronicle.list_events(question), key=lambda event: event.at_ms)
     if rights is not EVERYTHING:
-        events = list(filter(None, await mapped(lambda event: restrict_event(rights, event), events)))
+        events = list(filter(None, await map_in_time_slices(lambda event: restrict_event(rights, event), events)))
     # An older node ignores ``group``. And a match in a hidden part of the text would give that part away.
-    events = [event for event in events if is_asked_for(event, question)]
+    events = [event for event in events if matches_query(event, question)]
     return events[-wanted.limit :], [node for node in others if answers[node] is None]

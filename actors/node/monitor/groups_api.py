@@ -11,10 +11,10 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from logeion.console.access import Need
-from logeion.console.attention import examine_group
-from logeion.console.progress import GroupVerdicts, Member, State, Totals, Verdict, add_up
+from logeion.console.attention import find_group_problems
+from logeion.console.progress import GroupVerdicts, Member, State, Totals, Verdict, sum_progress
 from logeion.console.routes import Call, HttpError, Route
-from logeion.console.time_slices import Recent, mapped, next_turn
+from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
 from logeion.wire.receipts import is_receipt
 
 from ... import messages as m
@@ -27,7 +27,7 @@ from .attention_api import finding_row
 from .queries import Listing, Named, Query
 from .service import Monitor
 from .user_rights import UserRights
-from .verdicts import Offsets, judge_group, restrict_verdicts
+from .verdicts import Offsets, assess_group_progress, restrict_verdicts
 
 INDEX_S = 2.0
 # The number of callers with different rights whose rows are kept.
@@ -83,12 +83,14 @@ class _Gathered:
         self._views: dict[tuple[Permissions, int], list[Listed]] = {}
         self._building = asyncio.Lock()
 
-    async def rows(self, image: MetadataImage, rights: Permissions) -> list[Listed]:
+    async def visible_rows(self, image: MetadataImage, rights: Permissions) -> list[Listed]:
         """The rows that these rights show, built once. A change of the image, as of an ACL, counts at once."""
         key = (rights, 0 if rights.access is None else image.version)
         async with self._building:
             if key not in self._views:
-                rows = await mapped(partial(_list_group, image, self.offsets, rights=rights), self.offsets.groups)
+                rows = await map_in_time_slices(
+                    partial(_make_list_entry, image, self.offsets, rights=rights), self.offsets.groups
+                )
                 self._views[key] = sorted(filter(None, rows), key=attrgetter("order"))
                 if len(self._views) > VIEWS_MAX:
                     del self._views[next(iter(self._views))]
@@ -102,22 +104,22 @@ class GroupsApi:
         self._users = users
         self._monitor = monitor
         self._logs = logs
-        self._gathered = Recent(self._gather)
+        self._gathered = Recent(self._gather_offsets)
         self.routes: list[Route] = [
-            Route("/api/groups", Need.READ, self._groups, for_users=True),
-            Route("/api/group", Need.READ, self._group, for_users=True),
+            Route("/api/groups", Need.READ, self._list_groups, for_users=True),
+            Route("/api/group", Need.READ, self._get_group, for_users=True),
             Route("/api/progress", Need.READ, self._list_verdicts, for_users=True),
         ]
 
-    async def _gather(self) -> _Gathered:
+    async def _gather_offsets(self) -> _Gathered:
         return _Gathered(await self._monitor.offsets.gather())
 
-    async def _groups(self, call: Call) -> object:
-        query = call.query(GroupsQuery)
+    async def _list_groups(self, call: Call) -> object:
+        query = call.parse_query(GroupsQuery)
         gathered = await self._gathered.get()
-        image, rights = self._monitor.node_state.image, self._users.of(call)
-        rows = await gathered.rows(image, rights)
-        await next_turn()
+        image, rights = self._monitor.node_state.image, self._users.permissions_for(call)
+        rows = await gathered.visible_rows(image, rights)
+        await wait_for_time_slice()
         match, topic = query.match.lower(), query.topic
         if match or topic:
             rows = [row for row in rows if match in row.name.lower() and (not topic or topic in row.topics)]
@@ -126,13 +128,13 @@ class GroupsApi:
         shown = rows[query.skip : query.skip + query.limit]
         page = {
             "total": len(rows),
-            "rows": await mapped(lambda row: _group_row(image, offsets, row.group, rights), shown),
+            "rows": await map_in_time_slices(lambda row: _group_row(image, offsets, row.group, rights), shown),
         }
         return {**page, "complete": offsets.all_groups, "left_out": left_out, "at_ms": offsets.at_ms}
 
     async def _gather_group(self, name: str) -> tuple[m.GroupDescribed, Offsets]:
         """The group's description, and offsets that hold only this group. Raises ``HttpError``."""
-        topic, ask = self._monitor.node_state.image.topic(OFFSETS_TOPIC), self._monitor.peers.ask
+        topic, ask = self._monitor.node_state.image.topic(OFFSETS_TOPIC), self._monitor.peers.request
         if topic is None or not topic.partitions:
             raise HttpError(404, f"there is no group {name}")
         state = topic.partitions[partition_of(name, len(topic.partitions))]
@@ -152,57 +154,61 @@ class GroupsApi:
             topics.setdefault(offset.topic_id, []).append((offset.partition, offset.offset))
         assignees = []
         for member in described.members:
-            await next_turn()
+            await wait_for_time_slice()
             assignees.append(_make_assignee(described, member))
         if not any(assignee.topics for assignee in assignees):
             assignees = group.assignees
         group = replace(group, members=len(described.members), topics=topics, assignees=assignees)
         logs, at_ms = await self._logs.get()
-        return described, await self._monitor.offsets.details.complete(Offsets(logs=logs, groups=[group], at_ms=at_ms))
+        return described, await self._monitor.offsets.details.add_details(
+            Offsets(logs=logs, groups=[group], at_ms=at_ms)
+        )
 
-    async def _group(self, call: Call) -> object:
-        query = call.query(Named)
-        rights = self._users.need(call, DESCRIBE, GROUP, query.name)
+    async def _get_group(self, call: Call) -> object:
+        query = call.parse_query(Named)
+        rights = self._users.require_permission(call, DESCRIBE, GROUP, query.name)
         described, offsets = await self._gather_group(query.name)
         group, image = offsets.groups[0], self._monitor.node_state.image
-        verdicts, hidden, members_hidden = restrict_verdicts(judge_group(image, offsets, group), rights)
-        findings = list(map(finding_row, examine_group(query.name, verdicts, group.absent_ms, described=True)))
+        verdicts, hidden, members_hidden = restrict_verdicts(assess_group_progress(image, offsets, group), rights)
+        findings = list(map(finding_row, find_group_problems(query.name, verdicts, group.absent_ms, described=True)))
         owned = Counter(row.member.id for row in verdicts if row.member)
         members = [] if members_hidden else list(map(_make_member, described.members))
         verdicts.sort(key=lambda row: (not row.standstill_ms, -(row.lag or 0)))
         return {
-            **query.page(await mapped(_partition_row, verdicts)),
-            **asdict(Totals() if hidden else add_up(verdicts)),
+            **query.page(await map_in_time_slices(_partition_row, verdicts)),
+            **asdict(Totals() if hidden else sum_progress(verdicts)),
             "name": query.name,
             "state": described.state,
             "type": described.group_type,
             "members": [{**asdict(member), "partitions": owned[member.id]} for member in members],
             "member_count": None if members_hidden else len(members),
             "hidden": hidden,
-            "may": self._users.on_group(call, query.name),
+            "may": self._users.allowed_group_actions(call, query.name),
             "committed": None if hidden else sum(row.committed or 0 for row in verdicts),
             "attention": findings,
             "at_ms": offsets.at_ms,
         }
 
     async def _list_verdicts(self, call: Call) -> object:
-        name, rights = call.query(ProgressQuery).name, self._users.of(call)
+        name, rights = call.parse_query(ProgressQuery).name, self._users.permissions_for(call)
         if name is None:
             offsets = (await self._gathered.get()).offsets
         else:
-            self._users.need(call, DESCRIBE, GROUP, name)
+            self._users.require_permission(call, DESCRIBE, GROUP, name)
             _, offsets = await self._gather_group(name)
 
         def make_row(group: m.GroupPositions) -> GroupVerdicts | None:
             if not rights.allows(DESCRIBE, GROUP, group.group):
                 return None
-            visible = restrict_verdicts(judge_group(self._monitor.node_state.image, offsets, group), rights)
+            visible = restrict_verdicts(assess_group_progress(self._monitor.node_state.image, offsets, group), rights)
             return GroupVerdicts(group.group, visible.verdicts, group.absent_ms)
 
-        return {"rows": list(filter(None, await mapped(make_row, offsets.select_detailed())))}
+        return {"rows": list(filter(None, await map_in_time_slices(make_row, offsets.groups_to_detail())))}
 
 
-def _list_group(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, rights: Permissions) -> Listed | None:
+def _make_list_entry(
+    image: MetadataImage, offsets: Offsets, group: m.GroupPositions, rights: Permissions
+) -> Listed | None:
     """The group's place in the list; None if the rights hide it. Most groups are unused, and need no verdict here."""
     name = group.group
     if not rights.allows(DESCRIBE, GROUP, name):
@@ -231,7 +237,7 @@ def _list_group(image: MetadataImage, offsets: Offsets, group: m.GroupPositions,
 
 def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, rights: Permissions) -> GroupRow:
     """The group as far as the rights show it."""
-    verdicts, hidden, _ = restrict_verdicts(judge_group(image, offsets, group), rights)
+    verdicts, hidden, _ = restrict_verdicts(assess_group_progress(image, offsets, group), rights)
     names = sorted({row.topic for row in verdicts})
     if hidden:
         return GroupRow(group.group, None, names, None, None, None, hidden=True)
@@ -239,7 +245,7 @@ def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, 
     if is_receipt(group.group):
         verdicts = []
     worst = max((row.lag or 0 for row in verdicts), default=0)
-    return GroupRow(group.group, group.members, names, committed, worst=worst, **asdict(add_up(verdicts)))
+    return GroupRow(group.group, group.members, names, committed, worst=worst, **asdict(sum_progress(verdicts)))
 
 
 def _partition_row(verdict: Verdict) -> dict[str, object]:

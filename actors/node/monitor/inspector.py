@@ -11,13 +11,13 @@ from msgspec.structs import asdict
 
 from logeion import host
 from logeion.console.steering import ActorDetail, Line, NodeTree
-from logeion.console.time_slices import next_turn
+from logeion.console.time_slices import wait_for_time_slice
 from logeion.console.view import ActorRow
 
 from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError
 from ...runtime.faults.debug_requests import Asked
-from ...runtime.output.recent_log import SUMMARY_MAX, without_bytes
+from ...runtime.output.recent_log import SUMMARY_MAX, redact_bytes
 from ...runtime.shell import FAILURE, Shell
 from ..machine.companions import Companion
 from ..machine.local import Local
@@ -47,11 +47,11 @@ class Inspector:
 
     # What Node sees happen
 
-    def greeted(self, hello: m.Hello) -> None:
+    def on_process_connected(self, hello: m.Hello) -> None:
         """A process has connected."""
         self._pids[hello.actor], self._states[hello.actor] = hello.pid, "starting"
 
-    def note_state(self, process: str, state: str) -> None:
+    def record_state(self, process: str, state: str) -> None:
         """A process has reported its state, or its lane has closed."""
         self._states[process] = state
 
@@ -59,19 +59,19 @@ class Inspector:
         """Whether this process has reported that it serves."""
         return self._states.get(process) == "running"
 
-    def exited(self, event: m.ActorExited) -> None:
+    def on_actor_exited(self, event: m.ActorExited) -> None:
         """An actor has ended, and the machine does not know yet."""
         now_ms, worker = self._shell.system.now_ms(), self._workers.all.get(event.actor)
         if not self._machine.is_stopping(event.actor):
-            self.errors.exited(event.actor, event.status, now_ms)
+            self.errors.on_actor_exited(event.actor, event.status, now_ms)
         for actor in worker.actors if worker is not None and event.status else ():
-            self.errors.note(actor, f"ended with {event.actor}", now_ms)
+            self.errors.record_error(actor, f"ended with {event.actor}", now_ms)
 
-    def rows(self) -> list[ActorRow]:
+    def list_actor_rows(self) -> list[ActorRow]:
         """All actors of this host, without figures."""
         return actor_rows(self._machine, self._states, self._pids)
 
-    def restarts(self) -> dict[str, int]:
+    def restart_counts(self) -> dict[str, int]:
         """The restarts of each process, and of the actors in workers that have any."""
         machine = self._machine
         residents: list[Local | Companion] = [*machine.state.locals.values(), *machine.companions.all.values()]
@@ -80,7 +80,7 @@ class Inspector:
 
     # Questions to the processes
 
-    def processes(self) -> list[str]:
+    def reachable_processes(self) -> list[str]:
         """The processes that Node can talk to, and Node itself."""
         known = {*self._machine.fixed, *self._workers.all}
         return [self._shell.spec.actor, *(actor for actor in known if actor in self._lanes)]
@@ -92,58 +92,70 @@ class Inspector:
             return lane.peer.pid
         return entry.pid if entry is not None and entry.kind in ("supervisor", "node") else 0
 
-    async def ask(self, process: str, message: Asked, timeout_s: float = ANSWER_S) -> m.AnyMessage:
+    async def request(self, process: str, message: Asked, timeout_s: float = ANSWER_S) -> m.AnyMessage:
         """The answer of a process, or of Node's own. Raises ``LaneError``."""
         if process == self._shell.spec.actor and self._shell.debug_requests is not None:
-            return self._shell.debug_requests.answer(message)
+            return self._shell.debug_requests.handle_request(message)
         if process not in self._lanes or self.pid(process) in self.stopped:
             raise LaneClosed(f"{process} does not run now")
         return await self._lanes[process].request(message, timeout_s=timeout_s)
 
-    async def ask_all(self, message: Asked) -> list[m.AnyMessage]:
+    async def request_all(self, message: Asked) -> list[m.AnyMessage]:
         """The answers that come in time. Node is first, so that its figures do not count these questions."""
 
-        async def ask(process: str) -> m.AnyMessage | None:
+        async def try_request(process: str) -> m.AnyMessage | None:
             with contextlib.suppress(LaneError):
-                return await self.ask(process, message)
+                return await self.request(process, message)
             return None
 
-        return [answer for answer in await asyncio.gather(*map(ask, self.processes())) if answer is not None]
+        return [
+            answer
+            for answer in await asyncio.gather(*map(try_request, self.reachable_processes()))
+            if answer is not None
+        ]
 
-    def tell(self, process: str, message: Asked) -> None:
+    def send(self, process: str, message: Asked) -> None:
         """Send a message, which a paused process gets later."""
         if process in self._lanes:
             self._lanes[process].tell(message)
         elif process == self._shell.spec.actor and self._shell.debug_requests is not None:
-            self._shell.debug_requests.answer(message)
+            self._shell.debug_requests.handle_request(message)
 
-    async def lines(self, message: m.ReadLines) -> list[Line]:
+    async def read_actor_lines(self, message: m.ReadLines) -> list[Line]:
         """All processes are asked: the actor may have run, or may start next, in any worker."""
         lines = {
-            line for answer in await self.ask_all(message) if isinstance(answer, m.LinesRead) for line in answer.lines
+            line
+            for answer in await self.request_all(message)
+            if isinstance(answer, m.LinesRead)
+            for line in answer.lines
         }
         if not message.trace:
-            lines.update(self.errors.lines(message.actor, message.after_us))
+            lines.update(self.errors.error_lines(message.actor, message.after_us))
         return sorted(lines, key=lambda line: line.at_us)
 
     # The tree
 
-    async def actors(self, *, figures: bool = True) -> list[ActorDetail]:
+    async def describe_actors(self, *, figures: bool = True) -> list[ActorDetail]:
         """All actors of this host."""
         work: dict[str, m.Work] = {}
         owed: Counter[str] = Counter()
-        for answer in await self.ask_all(m.Inspect()) if figures else ():
+        for answer in await self.request_all(m.Inspect()) if figures else ():
             if isinstance(answer, m.Inspected):
                 work.update(answer.work)
                 owed.update(answer.owed)
-        await next_turn()
-        return [self._detail(row, work.get(row.id, _IDLE), owed[row.id], figures) for row in self.rows()]
+        await wait_for_time_slice()
+        return [
+            self._build_actor_detail(row, work.get(row.id, _IDLE), owed[row.id], figures)
+            for row in self.list_actor_rows()
+        ]
 
-    async def tree(self, asked: m.DescribeActors) -> NodeTree:
+    async def actor_tree(self, asked: m.DescribeActors) -> NodeTree:
         """This host's part of the tree."""
-        rows, fixed = await self.actors(figures=asked.figures), self._machine.fixed
+        rows, fixed = await self.describe_actors(figures=asked.figures), self._machine.fixed
         others = [row for row in rows if row.id not in fixed and asked.match in row.id]
-        ranked = sorted(others, key=lambda row: (row.id != asked.match, not row.troubled, -row.restarts, -row.waiting))
+        ranked = sorted(
+            others, key=lambda row: (row.id != asked.match, not row.has_problems, -row.restarts, -row.waiting)
+        )
         shown = {row.id for row in ranked[: asked.limit]}
         return NodeTree(
             node=self._shell.spec.node,
@@ -154,12 +166,12 @@ class Inspector:
             memory=sum(row.memory or 0 for row in rows) or None,
         )
 
-    def _detail(self, row: ActorRow, work: m.Work, owed: int, figures: bool) -> ActorDetail:
-        fields, worker = asdict(row), self._workers.place_of(row.id)
+    def _build_actor_detail(self, row: ActorRow, work: m.Work, owed: int, figures: bool) -> ActorDetail:
+        fields, worker = asdict(row), self._workers.worker_of(row.id)
         if work.paused or row.pid in self.stopped:
             fields["state"] = "paused"
         if row.kind == "node" and row.restarts and row.id not in self.errors.of:
-            self._recall_failure(row.id)
+            self._load_failure_file(row.id)
         error, at_ms = self.errors.of.get(row.id, ("", None))
         return ActorDetail(
             **fields,
@@ -171,17 +183,17 @@ class Inspector:
             memory=self._memory_of(row.pid) if figures and row.pid and row.id in self._machine.fixed else None,
         )
 
-    def _recall_failure(self, actor: str) -> None:
+    def _load_failure_file(self, actor: str) -> None:
         """A Node that has crashed could tell its error only to a file."""
         path = self._shell.spec.run_dir / FAILURE
         with contextlib.suppress(OSError):
             failed, _, text = path.read_text(errors="replace").partition("\n")[0].partition(": ")
             if failed == actor:
-                self.errors.note(actor, without_bytes(text)[:SUMMARY_MAX], int(path.stat().st_mtime * 1000))
+                self.errors.record_error(actor, redact_bytes(text)[:SUMMARY_MAX], int(path.stat().st_mtime * 1000))
 
     def _memory_of(self, pid: int) -> int:
         if not self._memory:
-            self._shell.after(MEMORY_S, self._memory.clear)
+            self._shell.call_later(MEMORY_S, self._memory.clear)
         if pid not in self._memory:
-            self._memory[pid] = host.memory([pid])
+            self._memory[pid] = host.memory_used_bytes([pid])
         return self._memory[pid]

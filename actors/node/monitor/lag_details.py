@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable
 
 from logeion.console.progress import STUCK_MS
-from logeion.console.time_slices import Recent, mapped
+from logeion.console.time_slices import Recent, map_in_time_slices
 
 from ... import messages as m
 from ...metadata.image import PartitionChanged
@@ -35,7 +35,7 @@ class LagDetails:
         self._timestamps: dict[Place, int] = {}
         self.transactions: Recent[tuple[list[m.TransactionEntry], bool]] = Recent(self._list_transactions)
 
-    async def complete(self, offsets: Offsets) -> Offsets:
+    async def add_details(self, offsets: Offsets) -> Offsets:
         """Fill in the timestamps and the transactions, as far as they arrive in time."""
         if len(self._timestamps) > CACHED_MAX:
             self._timestamps = {}
@@ -43,7 +43,7 @@ class LagDetails:
         wanted: dict[int, set[Place]] = defaultdict(set)
         producers: set[int] = set()
 
-        def note_needs(group: m.GroupPositions) -> None:
+        def collect_needed_lookups(group: m.GroupPositions) -> None:
             positions = dict.fromkeys(find_owners(group.assignees, image), 0) | find_offsets(group, image)
             for key, offset in positions.items():
                 log, state = offsets.logs.get(key), image.partition(*key)
@@ -54,7 +54,7 @@ class LagDetails:
                 if log and history.at_transaction and history.standstill_ms >= STUCK_MS:
                     producers.add(log.open_producer)
 
-        await mapped(note_needs, offsets.select_detailed())
+        await map_in_time_slices(collect_needed_lookups, offsets.groups_to_detail())
         requests = {node: m.DescribeLogs(topics=[], times_of=list(some)[:ASKED_MAX]) for node, some in wanted.items()}
         for answer in filter(None, await asyncio.gather(*map(self._ask_node, requests, requests.values()))):
             known.update(answer.timestamps)
@@ -70,14 +70,14 @@ class LagDetails:
         topic, entries = self._peers.image().topic(TRANSACTIONS_TOPIC), list[m.TransactionEntry]()
         partitions = topic.partitions.values() if topic else ()
         whole = await asyncio.gather(*(self._add_entries(partition, entries) for partition in partitions))
-        return sorted(entries, key=_by_start), all(whole)
+        return sorted(entries, key=_start_time_key), all(whole)
 
     async def _add_entries(self, state: PartitionChanged, entries: list[m.TransactionEntry]) -> bool:
         """Add the ids of one TransactionCoordinator; returns whether these are all."""
         name, after = transactions_socket(state.topic_id, state.partition), ""
         while len(entries) < IDS_MAX:
             question = m.ListTransactions(after=after)
-            page = await self._peers.try_ask(state.leader, name, question, m.TransactionsListed, COORDINATOR_S)
+            page = await self._peers.try_request(state.leader, name, question, m.TransactionsListed, COORDINATOR_S)
             if page is None:
                 return False
             entries += page.entries
@@ -87,5 +87,5 @@ class LagDetails:
         return False
 
 
-def _by_start(entry: m.TransactionEntry) -> tuple[int, str]:
+def _start_time_key(entry: m.TransactionEntry) -> tuple[int, str]:
     return entry.started_ms if entry.state.startswith(("Ongoing", "Prepare")) else 2**63, entry.transactional_id

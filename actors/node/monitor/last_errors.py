@@ -22,7 +22,7 @@ class LastErrors:
         self._explained: set[str] = set()
         self._lines: deque[m.ErrorLogged] = deque(maxlen=LINES_MAX)
 
-    def note(self, actor: str, text: str, now_ms: int) -> None:
+    def record_error(self, actor: str, text: str, now_ms: int) -> None:
         """The actor has failed, or is about to be ended, for this reason."""
         self.of[actor] = (text, now_ms)
         self.of.move_to_end(actor)
@@ -30,18 +30,20 @@ class LastErrors:
         if len(self.of) > ACTORS_MAX:
             self._explained.discard(self.of.popitem(last=False)[0])
 
-    def logged(self, error: m.ErrorLogged) -> None:
+    def on_error_logged(self, error: m.ErrorLogged) -> None:
         """An actor has logged an error."""
         self._lines.append(error)
-        self.note(error.actor, error.summary, error.line.at_us // 1000)
+        self.record_error(error.actor, error.summary, error.line.at_us // 1000)
 
-    def exited(self, actor: str, status: int, now_ms: int) -> None:
+    def on_actor_exited(self, actor: str, status: int, now_ms: int) -> None:
         """The actor has ended, though Node had not asked for that. A Coordinator ends with its partition's leader."""
         explained = actor in self._explained and now_ms - self.of[actor][1] <= EXPLAINS_MS
         if not explained and status not in (EXIT_IDLE, EXIT_MOVED, EXIT_LOST):
-            self.note(actor, f"killed by signal {-status}" if status < 0 else f"ended with status {status}", now_ms)
+            self.record_error(
+                actor, f"killed by signal {-status}" if status < 0 else f"ended with status {status}", now_ms
+            )
         self._explained.discard(actor)
 
-    def lines(self, actor: str, after_us: int) -> list[Line]:
+    def error_lines(self, actor: str, after_us: int) -> list[Line]:
         """The actor's newer error lines."""
         return [line.line for line in self._lines if line.actor == actor and line.line.at_us > after_us]

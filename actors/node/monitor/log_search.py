@@ -8,7 +8,7 @@ from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
 
-from logeion.console.search import BUDGET, search
+from logeion.console.search import BUDGET, search_records
 from logeion.console.shapes import Found, Search
 from logeion.log.formats.txn_index import Ended
 from logeion.log.reading.view import ByteRange, LogView
@@ -44,24 +44,26 @@ class LogSearch:
         """What was found within the budget. Raises ``LaneError``, ``LogeionError``, ``OSError``."""
         loop, found, wanted = self._remote.system.loop, self._found, self._wanted
         deadline = loop.time() + STORE_S
-        while (offset := await loop.run_in_executor(thread, self._read)) is not None:
+        while (offset := await loop.run_in_executor(thread, self._search_until_cache_miss)) is not None:
             has_moved = (found.low, found.high) != (wanted.low, wanted.high)
             if has_moved and sum(chunk.size for chunk in self._chunks) >= BUDGET * wanted.share:
                 break
             try:
                 async with asyncio.timeout_at(deadline):
-                    self._chunks.append(await self._remote.chunk(self._question(offset=offset, ahead=False)))
+                    self._chunks.append(await self._remote.fetch_chunk(self._question(offset=offset, ahead=False)))
             except (TimeoutError, RemoteReadError) as error:
                 if has_moved:
                     break  # the next page begins here, and names the error
                 raise LaneError(str(error) or "the store has not sent these records yet; search again") from error
         return found
 
-    def _read(self) -> int | None:
+    def _search_until_cache_miss(self) -> int | None:
         """Search on. Returns the offset whose chunk is needed next."""
         with contextlib.closing(LogView(self._directory)) as view:
             try:
-                search(partial(self._batch_at, view), partial(self._fate, view), self._wanted, self._found)
+                search_records(
+                    partial(self._batch_at, view), partial(self._transaction_outcome, view), self._wanted, self._found
+                )
             except _NotCachedError as missing:
                 return int(missing.args[0])
         return None
@@ -73,20 +75,20 @@ class LogSearch:
         for chunk in self._chunks:
             if chunk.start <= offset < chunk.end:
                 with contextlib.suppress(FileNotFoundError):
-                    found = self._remote.take(chunk, offset, chunk.end, 0, True)
+                    found = self._remote.read_slice(chunk, offset, chunk.end, 0, True)
                     assert found is not None
                     self._aborted = found.aborted
                     return found.piece
         raise _NotCachedError(offset)
 
-    def _fate(self, view: LogView, batch: ByteRange, header: BatchHeader) -> str:
+    def _transaction_outcome(self, view: LogView, batch: ByteRange, header: BatchHeader) -> str:
         state, aborted = self._state, self._aborted
         if header.base_offset >= state.last_stable:
             return "unstable"
         if aborted is None:
             if header.base_offset > state.last_abort:
                 return "committed"
-            aborted = view.aborted(
+            aborted = view.aborted_transactions(
                 batch, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment
             )
         if aborted is None:

@@ -10,13 +10,19 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 
 from logeion import host
-from logeion.console.metrics import by_label, labelled, of_partition, single, written
-from logeion.console.time_slices import next_turn
+from logeion.console.metrics import (
+    format_labels,
+    format_partition_labels,
+    make_labelled_metric,
+    one_label_metric,
+    unlabelled_metric,
+)
+from logeion.console.time_slices import wait_for_time_slice
 from logeion.console.view import Metric, Sample
 
 from ... import messages as m
 from ...kinds import KINDS, ActorId, kind_of
-from ...runtime.process.usage import usage
+from ...runtime.process.usage import process_usage
 from ...settings.config import Config
 from ...storage.sync_times import BOUNDS_S
 from .certificate_watch import read_certificate_ends
@@ -73,49 +79,51 @@ class Measured:
         """All these metrics. The figures of a process that does not answer in time are left out."""
         question, offsets = m.DescribeLogs(own=True), self._monitor.offsets
         async with self._scraping:
-            processes = self._inspector.processes()
-            inspected = await self._inspector.ask_all(m.Inspect())
+            processes = self._inspector.reachable_processes()
+            inspected = await self._inspector.request_all(m.Inspect())
             stalled, certificates, syncs, workers, gateways, of_host = await asyncio.gather(
                 offsets.stalled.get(),
-                asyncio.to_thread(_certificates, self._config),
-                offsets.syncs(),
-                offsets.processes("worker", question),
-                offsets.processes("gateway", question),
-                asyncio.to_thread(self._host, [self._inspector.pid(process) for process in processes]),
+                asyncio.to_thread(_certificate_expiry_metric, self._config),
+                offsets.gather_sync_times(),
+                offsets.query_processes("worker", question),
+                offsets.query_processes("gateway", question),
+                asyncio.to_thread(self._host_metrics, [self._inspector.pid(process) for process in processes]),
             )
-            await next_turn()
+            await wait_for_time_slice()
             names = {topic_id: topic.name for topic_id, topic in self._monitor.node_state.image.topics.items()}
             logs = [log for answer in workers.values() for log in answer.logs if log.topic_id in names]
             used = {actor: report.usage for actor, report in (workers | gateways).items() if report.usage} | {
-                "node": usage()
+                "node": process_usage()
             }
             return [
-                *_clients(names, gateways),
-                *_refusals(gateways),
+                *_client_metrics(names, gateways),
+                *_refusal_metrics(gateways),
                 certificates,
-                single("logeion_partitions_stalled", len(stalled)),
+                unlabelled_metric("logeion_partitions_stalled", len(stalled)),
                 *log_metrics(names, logs, self._late_ms),
-                *self._processes(used),
+                *self._process_metrics(used),
                 *of_host,
-                _sync_times(syncs),
-                *self._actors([report for report in inspected if isinstance(report, m.Inspected)], len(processes)),
+                _sync_time_metric(syncs),
+                *self._actor_metrics(
+                    [report for report in inspected if isinstance(report, m.Inspected)], len(processes)
+                ),
                 *event_metrics(self._monitor.chronicle),
             ]
 
-    def _host(self, pids: list[int]) -> list[Metric]:
+    def _host_metrics(self, pids: list[int]) -> list[Metric]:
         """Blocking."""
-        memory = single("logeion_memory_bytes", host.memory([pid for pid in pids if pid]))
+        memory = unlabelled_metric("logeion_memory_bytes", host.memory_used_bytes([pid for pid in pids if pid]))
         try:
             disk = shutil.disk_usage(self._monitor.data_dir)
         except OSError:
             return [memory]
         return [
             memory,
-            single("logeion_disk_free_bytes", disk.free),
-            single("logeion_disk_size_bytes", disk.total),
+            unlabelled_metric("logeion_disk_free_bytes", disk.free),
+            unlabelled_metric("logeion_disk_size_bytes", disk.total),
         ]
 
-    def _processes(self, used: dict[str, m.Usage]) -> Iterator[Metric]:
+    def _process_metrics(self, used: dict[str, m.Usage]) -> Iterator[Metric]:
         for name, field in (
             ("process_cpu_seconds_total", "cpu_s"),
             ("kafka_server_kafkaserver_linux_disk_read_bytes", "read"),
@@ -124,24 +132,24 @@ class Measured:
             sums = self._totals[name].add(
                 {actor: getattr(report, field) for actor, report in used.items()}, whole=False
             )
-            yield single(name, sum(sums.values()))
-        yield single("process_open_fds", max(u.files for u in used.values()))
-        yield single("process_max_fds", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
-        self._idle = {report.pid: self._idle_of(report) for report in used.values()}
+            yield unlabelled_metric(name, sum(sums.values()))
+        yield unlabelled_metric("process_open_fds", max(u.files for u in used.values()))
+        yield unlabelled_metric("process_max_fds", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+        self._idle = {report.pid: self._sample_idle_ratio(report) for report in used.values()}
         for name, kind in (
             ("kafka_network_socketserver_networkprocessoravgidle_percent", "gateway"),
             ("kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent", "worker"),
         ):
             known = [self._idle[report.pid][2] for actor, report in used.items() if actor.startswith(kind)]
             if shares := [share for share in known if share is not None]:
-                yield single(name, sum(shares) / len(shares))
+                yield unlabelled_metric(name, sum(shares) / len(shares))
 
-    def _idle_of(self, used: m.Usage) -> tuple[float, float, float | None]:
+    def _sample_idle_ratio(self, used: m.Usage) -> tuple[float, float, float | None]:
         now = self._loop.time()
         at, cpu_s, _ = last = self._idle.get(used.pid, (now, used.cpu_s, None))
         return last if now - at < IDLE_S else (now, used.cpu_s, max(0.0, 1 - (used.cpu_s - cpu_s) / (now - at)))
 
-    def _actors(self, answers: list[m.Inspected], asked: int) -> Iterator[Metric]:
+    def _actor_metrics(self, answers: list[m.Inspected], asked: int) -> Iterator[Metric]:
         work = {actor: actor_work for answer in answers for actor, actor_work in answer.work.items()}
         owed = sum((Counter(answer.owed) for answer in answers), Counter[str]())
         waiting = Counter(dict.fromkeys(COUNTED, 0))
@@ -151,13 +159,13 @@ class Measured:
             waiting[kind_of(actor)] += count
         seconds = {actor: actor_work.handler_s for actor, actor_work in work.items()}
         handlers = self._totals["handlers"].add(seconds, whole=len(answers) == asked)
-        restarts = self._inspector.restarts()
-        yield by_label("logeion_actor_waiting_messages", waiting)
-        yield by_label("logeion_actor_handler_seconds_total", handlers)
-        yield by_label("logeion_actor_restarts_total", restarts)
+        restarts = self._inspector.restart_counts()
+        yield one_label_metric("logeion_actor_waiting_messages", waiting)
+        yield one_label_metric("logeion_actor_handler_seconds_total", handlers)
+        yield one_label_metric("logeion_actor_restarts_total", restarts)
 
 
-def _clients(names: dict[str, str], gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
+def _client_metrics(names: dict[str, str], gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
     """Each Gateway has its own series, because its counters begin again when it restarts."""
     rows = [
         (f'{{topic="{names[topic_id]}",gateway="{ActorId.parse(actor).number}"}}', traffic)
@@ -170,14 +178,14 @@ def _clients(names: dict[str, str], gateways: dict[str, m.LogsDescribed]) -> Ite
         return ((labels, getattr(traffic, field)) for labels, traffic in rows)
 
     for name, field in _TRAFFIC.items():
-        yield labelled(f"kafka_server_brokertopicmetrics_{name}_total", samples(field))
+        yield make_labelled_metric(f"kafka_server_brokertopicmetrics_{name}_total", samples(field))
     connections = Counter[str]()
     for answer in gateways.values():
         connections.update(answer.connections)
-    yield by_label("kafka_server_socket_server_metrics_connection_count", connections)
+    yield one_label_metric("kafka_server_socket_server_metrics_connection_count", connections)
 
 
-def _refusals(gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
+def _refusal_metrics(gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
     answers = {ActorId.parse(actor).number: answer for actor, answer in gateways.items()}
     logins = [
         ({"listener": listener, "gateway": gateway}, count)
@@ -185,49 +193,55 @@ def _refusals(gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
         for listener, count in answer.failed_logins.items()
     ]
     name = "kafka_server_socket_server_metrics_failed_authentication_total"
-    yield labelled(name, logins)
+    yield make_labelled_metric(name, logins)
     denials = {gateway: answer.denials for gateway, answer in answers.items()}
-    yield by_label("logeion_acl_denials_total", denials)
+    yield one_label_metric("logeion_acl_denials_total", denials)
     pauses = {gateway: answer.throttled for gateway, answer in answers.items()}
-    yield by_label("logeion_quota_pauses_total", pauses)
+    yield one_label_metric("logeion_quota_pauses_total", pauses)
 
 
-def _sync_times(workers: dict[str, m.SyncsDescribed]) -> Metric:
+def _sync_time_metric(workers: dict[str, m.SyncsDescribed]) -> Metric:
     """Each worker has its own series, because its counters begin again when it restarts."""
     samples: list[Sample] = []
     for actor, times in workers.items():
-        samples += _histogram({"worker": str(ActorId.parse(actor).number)}, BOUNDS_S, times.counts, times.total_s)
-    return labelled("logeion_disk_sync_seconds", samples)
+        samples += _histogram_samples(
+            {"worker": str(ActorId.parse(actor).number)}, BOUNDS_S, times.counts, times.total_s
+        )
+    return make_labelled_metric("logeion_disk_sync_seconds", samples)
 
 
-def _histogram(
+def _histogram_samples(
     labels: dict[str, str], bounds: Iterable[float], counts: Sequence[int], total: float
 ) -> Iterator[Sample]:
     for bound, count in zip((*map(str, bounds), "+Inf"), accumulate(counts), strict=True):
-        yield "_bucket" + written(labels | {"le": bound}), count
-    yield "_sum" + written(labels), total
-    yield "_count" + written(labels), sum(counts)
+        yield "_bucket" + format_labels(labels | {"le": bound}), count
+    yield "_sum" + format_labels(labels), total
+    yield "_count" + format_labels(labels), sum(counts)
 
 
-def _certificates(config: Config) -> Metric:
+def _certificate_expiry_metric(config: Config) -> Metric:
     """Blocking."""
     ends = read_certificate_ends(config)
     name = "logeion_certificate_expiry_timestamp_seconds"
-    return by_label(name, {file: end or 0 for file, end in ends.items()})
+    return one_label_metric(name, {file: end or 0 for file, end in ends.items()})
 
 
 def log_metrics(names: dict[str, str], logs: list[m.LogEnds], late_ms: int) -> list[Metric]:
     """The sizes and open transactions of these logs; ``names`` are those of the topics, by id."""
 
     def labels(log: m.LogEnds) -> str:
-        return of_partition(names[log.topic_id], log.partition)
+        return format_partition_labels(names[log.topic_id], log.partition)
 
     held = [log for log in logs if log.held_back]
     return [
-        labelled("kafka_log_log_size", ((labels(log), log.size) for log in logs)),
-        labelled("kafka_cluster_partition_laststableoffsetlag", ((labels(log), log.held_back) for log in held)),
-        labelled("logeion_transaction_idle_seconds", ((labels(log), log.transaction_idle_ms / 1000) for log in held)),
-        single(
+        make_labelled_metric("kafka_log_log_size", ((labels(log), log.size) for log in logs)),
+        make_labelled_metric(
+            "kafka_cluster_partition_laststableoffsetlag", ((labels(log), log.held_back) for log in held)
+        ),
+        make_labelled_metric(
+            "logeion_transaction_idle_seconds", ((labels(log), log.transaction_idle_ms / 1000) for log in held)
+        ),
+        unlabelled_metric(
             "kafka_server_replicamanager_partitionswithlatetransactionscount",
             sum(log.transaction_idle_ms > late_ms for log in held),
         ),
@@ -239,9 +253,9 @@ def event_metrics(chronicle: Chronicle) -> list[Metric]:
     gaps: list[Sample] = []
     failures = dict.fromkeys(COUNTED, 0) | dict(chronicle.failures)
     for kind in failures:
-        gaps += _histogram({"kind": kind}, GAPS, chronicle.gaps[kind], chronicle.gaps_s[kind])
+        gaps += _histogram_samples({"kind": kind}, GAPS, chronicle.gaps[kind], chronicle.gaps_s[kind])
     return [
-        by_label("logeion_actor_failures_total", failures),
-        labelled("logeion_actor_gap_seconds", gaps),
-        by_label("logeion_events_total", chronicle.counts),
+        one_label_metric("logeion_actor_failures_total", failures),
+        make_labelled_metric("logeion_actor_gap_seconds", gaps),
+        one_label_metric("logeion_events_total", chronicle.counts),
     ]

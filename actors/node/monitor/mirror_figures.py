@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 
-from logeion.console.metrics import by_label, labelled
+from logeion.console.metrics import make_labelled_metric, one_label_metric
 from logeion.console.view import Metric
 from logeion.wire import mirrors
 from logeion.wire.copies import MARK
@@ -31,7 +31,7 @@ async def describe_all(monitor: Monitor) -> list[MirrorDescription]:
         problems = []
         if mirror.state != mirrors.PROMOTED:
             question = m.DescribeMirror(name=name, applied=state.applied)
-            if answer := await peers.try_ask(peers.node, m.MIRROR, question, m.MirrorDescribed, DESCRIBE_S):
+            if answer := await peers.try_request(peers.node, m.MIRROR, question, m.MirrorDescribed, DESCRIBE_S):
                 return answer.description
             problems.append(f"mirror/{peers.node} does not answer: see `logeion actors`")
         return MirrorDescription(definition=mirror.definition, state=mirror.state, problems=problems)
@@ -39,7 +39,7 @@ async def describe_all(monitor: Monitor) -> list[MirrorDescription]:
     return await asyncio.gather(*(describe(*named) for named in sorted(state.image.mirrors.items())))
 
 
-def stops_in(image: MetadataImage) -> int:
+def count_stopped_partitions(image: MetadataImage) -> int:
     """The number of stopped partitions. A stored stop outlives its mirror, and then does not count."""
     topics = filter(None, (image.topic_by_id(topic_id) for topic_id, _ in image.mirror_stops))
     owners = ((topic.name, image.mirrors.get(image.configs_of("topic", topic.name).get(MARK, ""))) for topic in topics)
@@ -56,7 +56,7 @@ def lag_of(row: PartitionStatus) -> int | None:
     return None if row.state in (mirrors.RETRYING, mirrors.TRUNCATED, mirrors.RECREATED) else row.lag
 
 
-def counted(mirror: MirrorDescription) -> dict[str, int]:
+def count_partitions_by_state(mirror: MirrorDescription) -> dict[str, int]:
     """The number of partitions in each of ``STATES``."""
     return dict.fromkeys(STATES, 0) | Counter(map(state_of, mirror.partitions))
 
@@ -73,11 +73,13 @@ def mirror_metrics(described: list[MirrorDescription]) -> list[Metric]:
     states = (
         ({"mirror": name, "state": state}, count)
         for name, mirror in active.items()
-        for state, count in counted(mirror).items()
+        for state, count in count_partitions_by_state(mirror).items()
     )
     return [
-        labelled("logeion_mirror_lag", lags),
-        labelled("logeion_mirror_end_offset", ((labels(name, row), row.end) for name, row in rows if row.end >= 0)),
-        labelled("logeion_mirror_partitions", states),
-        by_label("logeion_mirror_problems", {name: len(mirror.problems) for name, mirror in active.items()}),
+        make_labelled_metric("logeion_mirror_lag", lags),
+        make_labelled_metric(
+            "logeion_mirror_end_offset", ((labels(name, row), row.end) for name, row in rows if row.end >= 0)
+        ),
+        make_labelled_metric("logeion_mirror_partitions", states),
+        one_label_metric("logeion_mirror_problems", {name: len(mirror.problems) for name, mirror in active.items()}),
     ]

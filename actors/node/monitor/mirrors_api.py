@@ -6,11 +6,11 @@ from msgspec.structs import asdict
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError, Route
-from logeion.console.time_slices import Recent, next_turn
+from logeion.console.time_slices import Recent, wait_for_time_slice
 from logeion.wire.mirrors import MirrorDescription
 
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE
-from .mirror_figures import STATES, counted, describe_all, lag_of, state_of
+from .mirror_figures import STATES, count_partitions_by_state, describe_all, lag_of, state_of
 from .queries import Listing, Named
 from .service import Monitor
 from .user_rights import UserRights
@@ -24,31 +24,31 @@ class MirrorsApi:
 
     def __init__(self, monitor: Monitor, users: UserRights) -> None:
         self._monitor, self._users = monitor, users
-        self._mirrors = Recent(self._ask)
+        self._mirrors = Recent(self._fetch_mirrors)
         self.routes: list[Route] = [
-            Route("/api/mirrors", Need.READ, self._list, for_users=True),
-            Route("/api/mirror", Need.READ, self._mirror, for_users=True),
+            Route("/api/mirrors", Need.READ, self._list_mirrors, for_users=True),
+            Route("/api/mirror", Need.READ, self._get_mirror, for_users=True),
         ]
 
-    async def _ask(self) -> tuple[Gathered, int]:
+    async def _fetch_mirrors(self) -> tuple[Gathered, int]:
         at_ms, gathered = self._monitor.peers.system.now_ms(), Gathered()
         for mirror in await describe_all(self._monitor):
-            await next_turn()
+            await wait_for_time_slice()
             mirror.partitions.sort(key=lambda row: (STATES.index(state_of(row)), -(lag_of(row) or 0)))
-            await next_turn()
-            gathered[mirror.definition.name] = (_summary(mirror), mirror)
+            await wait_for_time_slice()
+            gathered[mirror.definition.name] = (_summarize_mirror(mirror), mirror)
         return gathered, at_ms
 
-    async def _list(self, call: Call) -> object:
-        query = call.query(Listing)
-        self._users.need(call, DESCRIBE, CLUSTER)
+    async def _list_mirrors(self, call: Call) -> object:
+        query = call.parse_query(Listing)
+        self._users.require_permission(call, DESCRIBE, CLUSTER)
         gathered, at_ms = await self._mirrors.get()
         rows = [summary for name, (summary, _) in gathered.items() if query.match.lower() in name.lower()]
         return {**query.page(rows), "at_ms": at_ms}
 
-    async def _mirror(self, call: Call) -> object:
-        query = call.query(Named)
-        self._users.need(call, DESCRIBE, CLUSTER)
+    async def _get_mirror(self, call: Call) -> object:
+        query = call.parse_query(Named)
+        self._users.require_permission(call, DESCRIBE, CLUSTER)
         gathered, at_ms = await self._mirrors.get()
         if query.name not in gathered:
             raise HttpError(404, f"there is no mirror {query.name}")
@@ -59,7 +59,7 @@ class MirrorsApi:
         return {**summary, **details, "total": len(found), "rows": rows, "at_ms": at_ms}
 
 
-def _summary(mirror: MirrorDescription) -> dict[str, object]:
+def _summarize_mirror(mirror: MirrorDescription) -> dict[str, object]:
     """``lag`` is the sum of the known lags, and ``problem`` the most urgent one."""
     definition, rows = mirror.definition, mirror.partitions
     lags = [lag for lag in map(lag_of, rows) if lag is not None]
@@ -71,7 +71,7 @@ def _summary(mirror: MirrorDescription) -> dict[str, object]:
         "bytes_per_second": definition.bytes_per_second,
         "topics": len(mirror.topics),
         "partitions": len(rows),
-        "states": counted(mirror),
+        "states": count_partitions_by_state(mirror),
         "lag": sum(lags) if lags else None,
         "problem": next(errors, "") or next(iter(mirror.problems), ""),
     }

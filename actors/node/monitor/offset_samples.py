@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
-from logeion.console.metrics import labelled, of_partition, quoted
+from logeion.console.metrics import format_partition_labels, make_labelled_metric, quote_label_value
 from logeion.console.progress import Verdict
 from logeion.console.view import Metric, Sample
 
@@ -31,38 +31,46 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
     # The image goes on changing while the page is written.
     names = {topic.topic_id: topic.name for topic in image.topics.values()}
     logs = offsets.logs
-    shown = [(of_partition(names[log.topic_id], log.partition), log) for log in logs.values() if log.topic_id in names]
+    shown = [
+        (format_partition_labels(names[log.topic_id], log.partition), log)
+        for log in logs.values()
+        if log.topic_id in names
+    ]
 
-    def topics() -> Iterator[tuple[str, str, list[tuple[int, int]]]]:
+    def group_topic_positions() -> Iterator[tuple[str, str, list[tuple[int, int]]]]:
         """Where each group stands in the topics that still exist, after the labels of group and topic."""
         for group in offsets.groups:
             for topic_id, positions in group.topics.items():
                 if topic_id in names:
-                    yield f'consumergroup={quoted(group.group)},topic="{names[topic_id]}"', topic_id, positions
+                    yield (
+                        f'consumergroup={quote_label_value(group.group)},topic="{names[topic_id]}"',
+                        topic_id,
+                        positions,
+                    )
 
-    def positions() -> Iterator[Sample]:
-        for labels, _, found in topics():
+    def position_samples() -> Iterator[Sample]:
+        for labels, _, found in group_topic_positions():
             for partition, offset in found:
                 yield f'{{{labels},partition="{partition}"}}', offset
 
-    def lags() -> Iterator[Sample]:
-        for labels, topic_id, found in topics():
+    def lag_samples() -> Iterator[Sample]:
+        for labels, topic_id, found in group_topic_positions():
             for partition, offset in found:
                 log = logs.get((topic_id, partition))
                 if log is not None:
                     yield f'{{{labels},partition="{partition}"}}', log.bounds.lag(offset)
 
     def position_sums() -> Iterator[Sample]:
-        for labels, _, found in topics():
+        for labels, _, found in group_topic_positions():
             yield f"{{{labels}}}", sum(offset for _, offset in found)
 
     def lag_sums() -> Iterator[Sample]:
-        for labels, topic_id, found in topics():
+        for labels, topic_id, found in group_topic_positions():
             if all((topic_id, partition) in logs for partition, _ in found):
                 total = sum(logs[topic_id, partition].bounds.lag(offset) for partition, offset in found)
                 yield f"{{{labels}}}", total
 
-    def members() -> Iterator[Sample]:
+    def member_count_samples() -> Iterator[Sample]:
         for group in offsets.groups:
             yield {"consumergroup": group.group}, group.members
 
@@ -70,13 +78,13 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
     ends = ((labels, partition.end) for labels, partition in shown)
     starts = ((labels, partition.start) for labels, partition in shown)
     return [
-        labelled(f"{topic}_current_offset", ends),
-        labelled(f"{topic}_oldest_offset", starts),
-        labelled(f"{group}_current_offset", positions()),
-        labelled(f"{group}_current_offset_sum", position_sums()),
-        labelled(f"{group}_lag", lags()),
-        labelled(f"{group}_lag_sum", lag_sums()),
-        labelled(f"{group}_members", members()),
+        make_labelled_metric(f"{topic}_current_offset", ends),
+        make_labelled_metric(f"{topic}_oldest_offset", starts),
+        make_labelled_metric(f"{group}_current_offset", position_samples()),
+        make_labelled_metric(f"{group}_current_offset_sum", position_sums()),
+        make_labelled_metric(f"{group}_lag", lag_samples()),
+        make_labelled_metric(f"{group}_lag_sum", lag_sums()),
+        make_labelled_metric(f"{group}_members", member_count_samples()),
     ]
 
 
@@ -85,15 +93,15 @@ def progress_metrics(groups: Sequence[tuple[str, list[Verdict]]]) -> list[Metric
 
     def label_rows() -> Iterator[tuple[str, Verdict]]:
         for group, verdicts in groups:
-            name = quoted(group)
+            name = quote_label_value(group)
             for row in verdicts:
                 yield f'consumergroup={name},topic="{row.topic}",partition="{row.partition}"', row
 
     def make_metric(name: str, read: Callable[[Verdict], float | None]) -> Metric:
         samples = ((f"{{{labels}}}", value) for labels, row in label_rows() if (value := read(row)) is not None)
-        return labelled(f"logeion_consumergroup_{name}", samples)
+        return make_labelled_metric(f"logeion_consumergroup_{name}", samples)
 
-    def read_standstill(row: Verdict, *, blocked: bool) -> float | None:
+    def stalled_seconds(row: Verdict, *, blocked: bool) -> float | None:
         counts = row.lag and row.history.at_transaction == blocked and not (blocked and row.progress == "no_consumer")
         return row.history.assigned_ms / 1000 or None if counts else None
 
@@ -104,16 +112,16 @@ def progress_metrics(groups: Sequence[tuple[str, list[Verdict]]]) -> list[Metric
     assigned: Iterator[Sample] = (
         ({"consumergroup": group, "topic": topic}, 1)
         for group, verdicts in groups
-        for topic in {row.topic for row in verdicts if row.member and not row.member.is_command}
+        for topic in {row.topic for row in verdicts if row.member and not row.member.is_cli_consumer}
     )
     return [
-        labelled("logeion_consumergroup_state", states),
-        labelled("logeion_consumergroup_assigned", assigned),
+        make_labelled_metric("logeion_consumergroup_state", states),
+        make_labelled_metric("logeion_consumergroup_assigned", assigned),
         make_metric("lag_records", lambda row: row.lag),
         make_metric("lag_seconds", lambda row: None if row.lag_ms is None else row.lag_ms / 1000),
-        make_metric("standstill_seconds", lambda row: read_standstill(row, blocked=False)),
+        make_metric("standstill_seconds", lambda row: stalled_seconds(row, blocked=False)),
         make_metric("standstill_attempts", read_attempts),
-        make_metric("blocked_seconds", lambda row: read_standstill(row, blocked=True)),
+        make_metric("blocked_seconds", lambda row: stalled_seconds(row, blocked=True)),
         make_metric("deleted_unread_offsets", lambda row: row.deleted_unread or None),
         make_metric("missed_offsets", lambda row: row.history.missed or None),
     ]
@@ -123,18 +131,18 @@ def queue_metrics(image: MetadataImage, backlogs: Backlogs) -> list[Metric]:
     """The metrics of share groups. A figure that is not known is left out."""
     names = {topic.topic_id: topic.name for topic in image.topics.values()}
 
-    def records(figure: str) -> Iterator[Sample]:
+    def record_count_samples(figure: str) -> Iterator[Sample]:
         for entry in backlogs.entries:
             if entry.topic_id in names and (count := getattr(entry, figure)) >= 0:
                 yield {"group": entry.group, "topic": names[entry.topic_id], "partition": str(entry.partition)}, count
 
     members: Iterator[Sample] = (({"group": group}, count) for group, count in backlogs.members.items())
     return [
-        labelled("logeion_queue_waiting_records", records("waiting")),
-        labelled("logeion_queue_locked_records", records("locked")),
-        labelled("logeion_queue_delayed_records", records("delayed")),
-        labelled("logeion_queue_archiving_records", records("archiving")),
-        labelled("logeion_queue_dead_records_total", records("dead")),
-        labelled("logeion_queue_deleted_records_total", records("deleted")),
-        labelled("logeion_queue_members", members),
+        make_labelled_metric("logeion_queue_waiting_records", record_count_samples("waiting")),
+        make_labelled_metric("logeion_queue_locked_records", record_count_samples("locked")),
+        make_labelled_metric("logeion_queue_delayed_records", record_count_samples("delayed")),
+        make_labelled_metric("logeion_queue_archiving_records", record_count_samples("archiving")),
+        make_labelled_metric("logeion_queue_dead_records_total", record_count_samples("dead")),
+        make_labelled_metric("logeion_queue_deleted_records_total", record_count_samples("deleted")),
+        make_labelled_metric("logeion_queue_members", members),
     ]

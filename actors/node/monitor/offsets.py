@@ -47,17 +47,17 @@ class OffsetsGathering(Component):
         self._unable: set[Key] = set()
         self.stalled: Recent[list[Key]] = Recent(self._find_stalled)
         self._disk_full = False
-        self.details: LagDetails = LagDetails(peers, self._ask_node)
+        self.details: LagDetails = LagDetails(peers, self._query_node)
 
     async def gather(self) -> Offsets:
         """The offsets that arrive in time. Concurrent callers share one gathering."""
         if self._gathering is None:
             # Not spawned: an error fails the callers' requests, and must not end Node.
             self._gathering = asyncio.gather(self._gather())
-            self._gathering.add_done_callback(self._gathered)
+            self._gathering.add_done_callback(self._on_gather_done)
         return (await asyncio.shield(self._gathering))[0]
 
-    def _gathered(self, gathering: asyncio.Future[tuple[Offsets]]) -> None:
+    def _on_gather_done(self, gathering: asyncio.Future[tuple[Offsets]]) -> None:
         self._gathering = None
 
     async def _gather(self) -> Offsets:
@@ -73,28 +73,32 @@ class OffsetsGathering(Component):
 
     async def _add_logs(self, offsets: Offsets, topics: list[str] | None) -> Offsets:
         offsets.groups = [group for group in offsets.groups if not group.share]
-        offsets.logs = await self.logs(topics)
-        return await self.details.complete(offsets)
+        offsets.logs = await self.gather_log_ends(topics)
+        return await self.details.add_details(offsets)
 
     async def _list_groups(self, request: m.ListPositions) -> Offsets:
         """The groups that arrive in time."""
         topic, found = self._peers.image().topic(OFFSETS_TOPIC), Offsets(at_ms=self._peers.system.now_ms())
         partitions = topic.partitions.values() if topic else ()
-        found.all_groups = all(await asyncio.gather(*(self._positions(state, request, found) for state in partitions)))
+        found.all_groups = all(
+            await asyncio.gather(*(self._add_committed_offsets(state, request, found) for state in partitions))
+        )
         return found
 
-    async def backlogs(self) -> Backlogs:
+    async def gather_backlogs(self) -> Backlogs:
         """The figures of share groups that arrive in time. A cluster without share groups is asked nothing."""
         topic = self._peers.image().topic(QUEUES_TOPIC)
         if topic is None:
             return Backlogs()
 
-        async def ask(state: PartitionChanged) -> m.QueuesDescribed | None:
+        async def query_store(state: PartitionChanged) -> m.QueuesDescribed | None:
             store = store_socket(state.topic_id, state.partition)
-            return await self._peers.try_ask(state.leader, store, m.DescribeQueues(), m.QueuesDescribed, POSITIONS_S)
+            return await self._peers.try_request(
+                state.leader, store, m.DescribeQueues(), m.QueuesDescribed, POSITIONS_S
+            )
 
         listed, stores = await asyncio.gather(
-            self._list_groups(m.ListPositions()), asyncio.gather(*map(ask, topic.partitions.values()))
+            self._list_groups(m.ListPositions()), asyncio.gather(*map(query_store, topic.partitions.values()))
         )
         return Backlogs(
             entries=[entry for store in stores if store for entry in store.entries],
@@ -102,14 +106,14 @@ class OffsetsGathering(Component):
             complete=listed.all_groups and None not in stores,
         )
 
-    async def _positions(self, state: PartitionChanged, request: m.ListPositions, found: Offsets) -> bool:
+    async def _add_committed_offsets(self, state: PartitionChanged, request: m.ListPositions, found: Offsets) -> bool:
         """Add what the groups of one offsets partition have committed; returns whether all of it came."""
         name, after, complete = index_socket(state.topic_id, state.partition), None, True
         with suppress(LaneError, TimeoutError):
             async with asyncio.timeout(POSITIONS_S):
                 while True:
                     question = replace(request, after=after)
-                    page = await self._peers.ask(state.leader, name, question, m.PositionsListed, POSITIONS_S)
+                    page = await self._peers.request(state.leader, name, question, m.PositionsListed, POSITIONS_S)
                     found.groups += page.groups
                     found.left_out += page.left_out
                     complete &= page.complete
@@ -118,65 +122,71 @@ class OffsetsGathering(Component):
                     after = page.groups[-1].group
         return False
 
-    async def logs(self, topics: list[str] | None = None, *, background: bool = False) -> dict[Key, m.LogEnds]:
+    async def gather_log_ends(
+        self, topics: list[str] | None = None, *, background: bool = False
+    ) -> dict[Key, m.LogEnds]:
         """The logs of all leaders that answer; with ``topics`` at least those of the topics with these ids."""
-        answers = {} if topics == [] else await self.nodes(m.DescribeLogs(topics=topics, background=background), LOGS_S)
+        answers = (
+            {} if topics == [] else await self.query_nodes(m.DescribeLogs(topics=topics, background=background), LOGS_S)
+        )
         return {(log.topic_id, log.partition): log for answer in answers.values() if answer for log in answer.logs}
 
     async def gather_gaps(self, topics: list[str]) -> m.LogsDescribed:
         """The recent fetches of deleted offsets in the topics with these ids, from all nodes that answer."""
-        return _merge_gaps((await self.nodes(m.DescribeLogs(topics=topics, gaps=True), LOGS_S)).values())
+        return _merge_gaps((await self.query_nodes(m.DescribeLogs(topics=topics, gaps=True), LOGS_S)).values())
 
-    async def nodes(self, question: m.DescribeLogs, timeout_s: float) -> dict[int, m.LogsDescribed | None]:
+    async def query_nodes(self, question: m.DescribeLogs, timeout_s: float) -> dict[int, m.LogsDescribed | None]:
         """The answers of this node and of all nodes that are not fenced; None for a silent node."""
-        others = self._peers.others()
-        asked = [self._peers.try_ask(node, "node", question, m.LogsDescribed, timeout_s) for node in others]
-        answers = await asyncio.gather(self._here(question), *asked)
+        others = self._peers.other_unfenced_nodes()
+        asked = [self._peers.try_request(node, "node", question, m.LogsDescribed, timeout_s) for node in others]
+        answers = await asyncio.gather(self._describe_local_logs(question), *asked)
         return dict(zip([self._peers.node, *others], answers, strict=True))
 
-    async def _ask_node(self, node: int, request: m.DescribeLogs) -> m.LogsDescribed | None:
+    async def _query_node(self, node: int, request: m.DescribeLogs) -> m.LogsDescribed | None:
         if node == self._peers.node:
-            return await self._here(request)
-        return await self._peers.try_ask(node, "node", request, m.LogsDescribed, LOGS_S / 2)
+            return await self._describe_local_logs(request)
+        return await self._peers.try_request(node, "node", request, m.LogsDescribed, LOGS_S / 2)
 
-    async def processes(self, kind: str, question: m.DescribeLogs) -> dict[str, m.LogsDescribed]:
+    async def query_processes(self, kind: str, question: m.DescribeLogs) -> dict[str, m.LogsDescribed]:
         """The answers of this host's workers or Gateways, by their ids."""
-        replies = await self._ask_all(kind, question)
+        replies = await self._query_actors(kind, question)
         return {actor: reply for actor, reply in replies.items() if isinstance(reply, m.LogsDescribed)}
 
-    async def syncs(self) -> dict[str, m.SyncsDescribed]:
+    async def gather_sync_times(self) -> dict[str, m.SyncsDescribed]:
         """The sync times of this host's workers, by their ids."""
-        replies = await self._ask_all("worker", m.DescribeSyncs())
+        replies = await self._query_actors("worker", m.DescribeSyncs())
         return {actor: reply for actor, reply in replies.items() if isinstance(reply, m.SyncsDescribed)}
 
-    async def _ask_all(self, kind: str, question: m.Message) -> dict[str, m.AnyMessage | None]:
+    async def _query_actors(self, kind: str, question: m.Message) -> dict[str, m.AnyMessage | None]:
         actors = [actor for actor in self._lanes if actor.startswith(kind)]
-        return dict(zip(actors, await asyncio.gather(*(self._ask(actor, question) for actor in actors)), strict=True))
+        return dict(
+            zip(actors, await asyncio.gather(*(self._query_actor(actor, question) for actor in actors)), strict=True)
+        )
 
-    async def _ask(self, actor: str, question: m.Message) -> m.AnyMessage | None:
+    async def _query_actor(self, actor: str, question: m.Message) -> m.AnyMessage | None:
         with suppress(LaneError, KeyError):
             return await self._lanes[actor].request(question, timeout_s=LOGS_S / 3)
         return None
 
-    async def _here(self, question: m.DescribeLogs) -> m.LogsDescribed:
+    async def _describe_local_logs(self, question: m.DescribeLogs) -> m.LogsDescribed:
         if question.gaps:
-            return _merge_gaps((await self.processes("gateway", question)).values())
+            return _merge_gaps((await self.query_processes("gateway", question)).values())
         if question.producers_of:
             return m.LogsDescribed(logs=[], producers=await self._gather_producers(question))
         if question.clients:
-            return await self._clients(question)
-        workers = (await self.processes("worker", question)).values()
+            return await self._gather_client_stats(question)
+        workers = (await self.query_processes("worker", question)).values()
         closed = [actor for answer in workers for actor in answer.closed][:OPENED_MAX]
-        opened = await asyncio.gather(*map(self._open, closed))
+        opened = await asyncio.gather(*map(self._open_and_describe_log, closed))
         return m.LogsDescribed(
             logs=[*(log for answer in workers for log in answer.logs), *filter(None, opened)],
             timestamps=[entry for answer in workers for entry in answer.timestamps],
         )
 
-    async def _open(self, actor: str) -> m.LogEnds | None:
+    async def _open_and_describe_log(self, actor: str) -> m.LogEnds | None:
         """The figures of a leader that opens its log for this question."""
         hello = self._lanes[actor].peer if actor in self._lanes else None
-        reply = await self._ask(actor, m.DescribeLog())
+        reply = await self._query_actor(actor, m.DescribeLog())
         if hello is None or not isinstance(reply, m.LogDescribed):
             return None
         assert hello.topic_id is not None and hello.partition is not None
@@ -184,13 +194,13 @@ class OffsetsGathering(Component):
 
     async def _gather_producers(self, question: m.DescribeLogs) -> ProducerList:
         silent = ProducerList(problems=[f"a gateway of node {self._peers.node} does not answer"])
-        replies = (await self._ask_all("gateway", question)).values()
+        replies = (await self._query_actors("gateway", question)).values()
         lists = [reply.producers if isinstance(reply, m.LogsDescribed) else None for reply in replies]
         return merge_producers([listed or silent for listed in lists] or [silent])
 
-    async def _clients(self, question: m.DescribeLogs) -> m.LogsDescribed:
+    async def _gather_client_stats(self, question: m.DescribeLogs) -> m.LogsDescribed:
         total, connections = m.Traffic(), Counter[str]()
-        answers, stalled = await asyncio.gather(self.processes("gateway", question), self.stalled.get())
+        answers, stalled = await asyncio.gather(self.query_processes("gateway", question), self.stalled.get())
         for answer in answers.values():
             connections.update(answer.connections)
             for traffic in answer.traffic.values():
@@ -207,7 +217,7 @@ class OffsetsGathering(Component):
 
     async def _find_stalled(self) -> list[Key]:
         """The partitions led here that could take no records, at the last look too: a quick start is no stall."""
-        workers, node = await self.processes("worker", m.DescribeLogs(clients=True)), self._peers.node
+        workers, node = await self.query_processes("worker", m.DescribeLogs(clients=True)), self._peers.node
         led = {
             (partition.topic_id, partition.partition)
             for partition in self._peers.image().partitions_of(node)
@@ -218,9 +228,9 @@ class OffsetsGathering(Component):
         return list(before & self._unable)
 
     @handles(m.DescribeLogs)
-    async def _answer(self, lane: Lane, request: int, question: m.DescribeLogs) -> m.Message:
+    async def _on_describe_logs(self, lane: Lane, request: int, question: m.DescribeLogs) -> m.Message:
         """The Node of another host asks."""
-        return await self._here(question)
+        return await self._describe_local_logs(question)
 
 
 def _merge_gaps(answers: Iterable[m.LogsDescribed | None]) -> m.LogsDescribed:

@@ -11,7 +11,7 @@ from typing import TypeVar
 from logeion.wire.errors import ConfigError
 
 from ...lanes.lane import Lane, LaneError, socket_path
-from ...lanes.lookups import to_node
+from ...lanes.lookups import verify_peer_node
 from ...lanes.pool import LanePool
 from ...messages import Message
 from ...metadata.features import SETTINGS, supports
@@ -39,29 +39,29 @@ class Peers:
         self._alone = alone
         self._pool = LanePool(system.loop, self._dial, idle_s=IDLE_S)
 
-    def others(self) -> list[int]:
+    def other_unfenced_nodes(self) -> list[int]:
         """The other nodes that are not fenced."""
         image = self.image()
         return [node for node in image.brokers if node != self.node and node not in image.fenced]
 
-    async def ask(self, node: int, target: str, message: Message, kind: type[Answer], timeout_s: float) -> Answer:
+    async def request(self, node: int, target: str, message: Message, kind: type[Answer], timeout_s: float) -> Answer:
         """The answer of the actor whose socket is called ``target``. Raises ``LaneError``."""
         try:
             async with asyncio.timeout(timeout_s):
-                lane = await self._pool.lane((node, target))
+                lane = await self._pool.wait_for_lane((node, target))
                 reply = await lane.request(message, timeout_s=timeout_s)
         except TimeoutError as error:
-            raise _no_answer(node, error) from error
+            raise _no_response_error(node, error) from error
         if not isinstance(reply, kind):
             raise LaneError(f"node {node} answered {type(reply).__name__}")
         return reply
 
-    async def try_ask(
+    async def try_request(
         self, node: int, target: str, message: Message, kind: type[Answer], timeout_s: float
     ) -> Answer | None:
-        """As ``ask``, with None for an error."""
+        """As ``request``, with None for an error."""
         try:
-            return await self.ask(node, target, message, kind, timeout_s)
+            return await self.request(node, target, message, kind, timeout_s)
         except LaneError as error:
             log.debug("%s of node %d is left out: %s", target, node, error)
             return None
@@ -76,14 +76,14 @@ class Peers:
                 raise LaneError("the partition has no leader")
             if self._alone or not supports(broker.features, SETTINGS, 1):
                 raise LaneError(f"node {node} is of a release that does not tell offsets")
-            return to_node(node, await self.system.dial_host(broker.cluster_host, broker.cluster_port, target))
+            return verify_peer_node(node, await self.system.dial_host(broker.cluster_host, broker.cluster_port, target))
         except (OSError, ConfigError) as error:
-            raise _no_answer(node, error) from error
+            raise _no_response_error(node, error) from error
 
     def close(self) -> None:
         """Close all lanes."""
         self._pool.close()
 
 
-def _no_answer(node: int, error: Exception) -> LaneError:
+def _no_response_error(node: int, error: Exception) -> LaneError:
     return LaneError(f"node {node} does not answer: {str(error) or 'timed out'}")

@@ -10,7 +10,7 @@ from logeion.console.shapes import ProducerList
 from ... import messages as m
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, TOPIC
 from .offsets import LOGS_S
-from .queries import Query, topic_named
+from .queries import Query, require_topic
 from .service import Monitor
 from .user_rights import UserRights
 
@@ -29,17 +29,17 @@ class ProducersApi:
         self.routes: list[Route] = [Route("/api/topic/producers", Need.RECORDS, self._list_producers, for_users=True)]
 
     async def _list_producers(self, call: Call) -> ProducerList:
-        name = call.query(ProducersQuery).name
-        self._users.need(call, DESCRIBE, TOPIC, name)
-        self._users.need(call, DESCRIBE, CLUSTER)
-        topic = topic_named(self._monitor.node_state.image, name)
+        name = call.parse_query(ProducersQuery).name
+        self._users.require_permission(call, DESCRIBE, TOPIC, name)
+        self._users.require_permission(call, DESCRIBE, CLUSTER)
+        topic = require_topic(self._monitor.node_state.image, name)
         # An older node closes its lane at an unknown message. With ``clients`` it answers this one, and opens no logs.
         question = m.DescribeLogs(clients=True, producers_of=topic.topic_id)
-        answers = await self._monitor.offsets.nodes(question, LOGS_S)
-        return merge_producers([_read_answer(node, answer) for node, answer in answers.items()])
+        answers = await self._monitor.offsets.query_nodes(question, LOGS_S)
+        return merge_producers([_producers_from_response(node, answer) for node, answer in answers.items()])
 
 
-def _read_answer(node: int, answer: m.LogsDescribed | None) -> ProducerList:
+def _producers_from_response(node: int, answer: m.LogsDescribed | None) -> ProducerList:
     if answer is None:
         return ProducerList(problems=[f"node {node} does not answer"])
     return answer.producers or ProducerList(problems=[f"node {node} runs an older release"])

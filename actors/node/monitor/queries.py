@@ -58,7 +58,7 @@ class Filter(Query, frozen=True, kw_only=True):
             raise ValueError(f"`field` has more than {DEPTH_MAX} parts")
 
 
-def topic_named(image: MetadataImage, name: str, partition: int | None = None) -> Topic:
+def require_topic(image: MetadataImage, name: str, partition: int | None = None) -> Topic:
     """The topic, which must have this partition. Raises ``HttpError``."""
     topic = image.topic(name)
     if topic is None:

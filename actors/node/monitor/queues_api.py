@@ -8,7 +8,7 @@ import msgspec
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError, Route
-from logeion.console.time_slices import Recent, mapped, next_turn
+from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
 
 from ... import messages as m
 from ...metadata.image import MetadataImage
@@ -44,73 +44,75 @@ class QueuesApi:
     def __init__(self, monitor: Monitor, users: UserRights) -> None:
         self._users = users
         self._monitor = monitor
-        self._known = Recent(self._ask)
+        self._known = Recent(self._fetch_queues)
         self.routes: list[Route] = [
-            Route("/api/queues", Need.READ, self._queues, for_users=True),
-            Route("/api/queue", Need.READ, self._queue, for_users=True),
+            Route("/api/queues", Need.READ, self._list_queues, for_users=True),
+            Route("/api/queue", Need.READ, self._get_queue, for_users=True),
         ]
 
-    async def _ask(self) -> tuple[Backlogs, dict[str, QueueRow], int]:
+    async def _fetch_queues(self) -> tuple[Backlogs, dict[str, QueueRow], int]:
         at_ms = self._monitor.peers.system.now_ms()
-        backlogs = await self._monitor.offsets.backlogs()
-        return backlogs, await self._rows_of(backlogs, EVERYTHING), at_ms
+        backlogs = await self._monitor.offsets.gather_backlogs()
+        return backlogs, await self._build_queue_rows(backlogs, EVERYTHING), at_ms
 
-    async def _rows_of(self, backlogs: Backlogs, rights: Permissions) -> dict[str, QueueRow]:
+    async def _build_queue_rows(self, backlogs: Backlogs, rights: Permissions) -> dict[str, QueueRow]:
         image = self._monitor.node_state.image
         entries: dict[str, list[m.QueueEntry]] = defaultdict(list, {group: [] for group in backlogs.members})
-        await mapped(lambda entry: entries[entry.group].append(entry), backlogs.entries)
+        await map_in_time_slices(lambda entry: entries[entry.group].append(entry), backlogs.entries)
         groups = [group for group in entries if rights.allows(DESCRIBE, GROUP, group)]
-        rows = await mapped(
-            lambda name: _row(image, name, backlogs.members.get(name, 0), entries[name], rights), groups
+        rows = await map_in_time_slices(
+            lambda name: _queue_row(image, name, backlogs.members.get(name, 0), entries[name], rights), groups
         )
         rows.sort(key=lambda row: (row.hidden, row.waiting is not None, -(row.waiting or 0), row.name))
         return {row.name: row for row in rows}
 
-    async def _seen(self, rights: Permissions) -> tuple[Backlogs, dict[str, QueueRow], int]:
+    async def _visible_queues(self, rights: Permissions) -> tuple[Backlogs, dict[str, QueueRow], int]:
         backlogs, rows, at_ms = await self._known.get()
-        return backlogs, rows if rights.access is None else await self._rows_of(backlogs, rights), at_ms
+        return backlogs, rows if rights.access is None else await self._build_queue_rows(backlogs, rights), at_ms
 
-    async def _queues(self, call: Call) -> object:
-        query = call.query(Listing)
-        backlogs, rows, at_ms = await self._seen(self._users.of(call))
-        await next_turn()
+    async def _list_queues(self, call: Call) -> object:
+        query = call.parse_query(Listing)
+        backlogs, rows, at_ms = await self._visible_queues(self._users.permissions_for(call))
+        await wait_for_time_slice()
         page = query.page([row for name, row in rows.items() if query.match.lower() in name.lower()])
         return {**page, "complete": backlogs.complete, "at_ms": at_ms}
 
-    async def _queue(self, call: Call) -> object:
-        query = call.query(Named)
-        rights = self._users.need(call, DESCRIBE, GROUP, query.name)
-        backlogs, rows, at_ms = await self._seen(rights)
-        await next_turn()
+    async def _get_queue(self, call: Call) -> object:
+        query = call.parse_query(Named)
+        rights = self._users.require_permission(call, DESCRIBE, GROUP, query.name)
+        backlogs, rows, at_ms = await self._visible_queues(rights)
+        await wait_for_time_slice()
         if query.name not in rows:
             if not backlogs.complete:
                 raise HttpError(503, "the queue cannot be read now: a node does not answer")
             raise HttpError(404, f"there is no queue {query.name}")
         image = self._monitor.node_state.image
-        entries = _shown(image, [entry for entry in backlogs.entries if entry.group == query.name], rights)
+        entries = _visible_entries(image, [entry for entry in backlogs.entries if entry.group == query.name], rights)
         entries.sort(key=lambda entry: (-entry.waiting, image.topics[entry.topic_id].name, entry.partition))
         partitions = [
             {
-                **msgspec.structs.asdict(_row(image, image.topics[entry.topic_id].name, 0, [entry], rights)),
+                **msgspec.structs.asdict(_queue_row(image, image.topics[entry.topic_id].name, 0, [entry], rights)),
                 "partition": entry.partition,
                 "start": entry.start,
             }
             for entry in entries[query.skip : query.skip + query.limit]
         ]
-        letters = QueueSettings.of(image.configs_of("group", query.name)).dead_letter_topic
+        letters = QueueSettings.from_configs(image.configs_of("group", query.name)).dead_letter_topic
         sees = letters and rights.allows(DESCRIBE_CONFIGS, GROUP, query.name) and rights.allows(READ, TOPIC, letters)
         may = ["see_letters"] if sees and Need.RECORDS in call.caller.needs else []
         queue = {**msgspec.structs.asdict(rows[query.name]), "may": may}
         return {**queue, "total": len(entries), "rows": partitions, "complete": backlogs.complete, "at_ms": at_ms}
 
 
-def _shown(image: MetadataImage, entries: list[m.QueueEntry], rights: Permissions) -> list[m.QueueEntry]:
+def _visible_entries(image: MetadataImage, entries: list[m.QueueEntry], rights: Permissions) -> list[m.QueueEntry]:
     known = (entry for entry in entries if entry.topic_id in image.topics)
     return [entry for entry in known if rights.allows(DESCRIBE, TOPIC, image.topics[entry.topic_id].name)]
 
 
-def _row(image: MetadataImage, name: str, members: int, entries: list[m.QueueEntry], rights: Permissions) -> QueueRow:
-    known, entries = sum(entry.topic_id in image.topics for entry in entries), _shown(image, entries, rights)
+def _queue_row(
+    image: MetadataImage, name: str, members: int, entries: list[m.QueueEntry], rights: Permissions
+) -> QueueRow:
+    known, entries = sum(entry.topic_id in image.topics for entry in entries), _visible_entries(image, entries, rights)
     topics = sorted({image.topics[entry.topic_id].name for entry in entries})
     if len(entries) < known:
         return QueueRow(name, None, topics, None, None, None, None, None, None, hidden=True)

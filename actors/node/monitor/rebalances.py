@@ -71,7 +71,7 @@ class LineLimit:
         self._lines: Counter[int] = Counter()
         self._skipped: Counter[int] = Counter()
 
-    def admit(self, event: Event) -> Event | None:
+    def filter_event(self, event: Event) -> Event | None:
         """The event as it is logged, or None if it gets no line."""
         if (period := event.at_ms // PERIOD_MS) != self._period or len(self._lines) >= COUNTED_MAX:
             self._period = period

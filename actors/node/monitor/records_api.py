@@ -19,7 +19,7 @@ from ... import messages as m
 from ...lanes.lane import LaneError
 from ...metadata.image import Topic
 from ...runtime.cluster.permissions import READ, TOPIC
-from .queries import LAST, Filter, Number, Query, topic_named
+from .queries import LAST, Filter, Number, Query, require_topic
 from .schemas_api import SchemasApi
 from .service import Monitor
 from .user_rights import UserRights
@@ -67,16 +67,16 @@ class RecordsApi:
         # Bounds the memory of the results.
         self._requests = asyncio.Semaphore(3)
         self.routes: list[Route] = [
-            Route("/api/records", Need.RECORDS, self._records, for_users=True),
-            Route("/api/record", Need.RECORDS, self._record, for_users=True),
+            Route("/api/records", Need.RECORDS, self._list_records, for_users=True),
+            Route("/api/record", Need.RECORDS, self._get_record, for_users=True),
         ]
 
-    async def _records(self, call: Call) -> object:
-        query = call.query(RecordsQuery)
-        self._users.need(call, READ, TOPIC, query.topic)
-        topic = topic_named(self._monitor.node_state.image, query.topic, query.partition)
+    async def _list_records(self, call: Call) -> object:
+        query = call.parse_query(RecordsQuery)
+        self._users.require_permission(call, READ, TOPIC, query.topic)
+        topic = require_topic(self._monitor.node_state.image, query.topic, query.partition)
         numbers = sorted(topic.partitions) if query.partition is None else [query.partition]
-        searches = _searches(query, numbers[:PARTITIONS_MAX], self._whole_bytes)
+        searches = _build_searches(query, numbers[:PARTITIONS_MAX], self._whole_bytes)
         results = await self._search_all(topic, searches, query.time_ms)
         problems = [f"partition {number}: {result}" for number, result in results.items() if isinstance(result, str)]
         if len(numbers) > PARTITIONS_MAX:
@@ -85,10 +85,10 @@ class RecordsApi:
         if query.contains:
             problems += await self._search_text(call, topic, query, searches, answers)
         if query.field:
-            await self._sift(call, query, [answer.found for answer in answers.values()])
-        page = merged(query, answers)
-        page["records"] = await self._schemas.decoded(call, topic.name, page["records"], LISTED_BYTES)
-        may = self._users.on_topic(call, topic.name)
+            await self._filter_by_field(call, query, [answer.found for answer in answers.values()])
+        page = merge_results(query, answers)
+        page["records"] = await self._schemas.decode_records(call, topic.name, page["records"], LISTED_BYTES)
+        may = self._users.allowed_topic_actions(call, topic.name)
         return {**page, "partitions": len(topic.partitions), "problems": problems, "may": may}
 
     async def _search_text(
@@ -104,7 +104,7 @@ class RecordsApi:
                 for wanted in searches
                 if (answer := latest.get(wanted.partition))
                 and answer.found.undecided
-                and _has_room(answers[wanted.partition].found, wanted)
+                and _can_search_further(answers[wanted.partition].found, wanted)
             ]
             if not rests or loop.time() >= deadline:
                 break
@@ -143,21 +143,21 @@ class RecordsApi:
             answer.found.records = [record for record in answer.found.records if (number, record.offset) not in lacking]
         return problems
 
-    async def _sift(self, call: Call, query: RecordsQuery, results: list[Found]) -> None:
+    async def _filter_by_field(self, call: Call, query: RecordsQuery, results: list[Found]) -> None:
         """Remove the records whose values name a schema and lack the field. The leaders cannot decode such values."""
         values = [
             record.value.whole for found in results for record in found.records if record.value and record.value.whole
         ]
-        lacking = await self._schemas.without_field(call, values, query.field, query.equals)
+        lacking = await self._schemas.find_values_without_field(call, values, query.field, query.equals)
         for found in results:
             found.records = [
                 record for record in found.records if not record.value or record.value.whole not in lacking
             ]
 
-    async def _record(self, call: Call) -> object:
-        query = call.query(RecordQuery)
-        self._users.need(call, READ, TOPIC, query.topic)
-        topic = topic_named(self._monitor.node_state.image, query.topic, query.partition)
+    async def _get_record(self, call: Call) -> object:
+        query = call.parse_query(RecordQuery)
+        self._users.require_permission(call, READ, TOPIC, query.topic)
+        topic = require_topic(self._monitor.node_state.image, query.topic, query.partition)
         wanted = Search(
             partition=query.partition,
             low=query.offset,
@@ -171,7 +171,7 @@ class RecordsApi:
             raise HttpError(503, result, "try again")
         if not result.found.records:
             raise HttpError(404, f"{topic.name}-{query.partition} has no record at offset {query.offset}")
-        return (await self._schemas.decoded(call, topic.name, result.found.records, WHOLE_BYTES))[0]
+        return (await self._schemas.decode_records(call, topic.name, result.found.records, WHOLE_BYTES))[0]
 
     async def _search_all(
         self, topic: Topic, searches: list[Search], time_ms: int | None
@@ -184,8 +184,8 @@ class RecordsApi:
             leader = topic.partitions[number].leader
             try:
                 if leader == monitor.peers.node:
-                    return number, await monitor.search_here(message)
-                answer = await monitor.peers.ask(leader, m.MONITOR, message, m.LogSearched, SEARCH_S)
+                    return number, await monitor.search_local_log(message)
+                answer = await monitor.peers.request(leader, m.MONITOR, message, m.LogSearched, SEARCH_S)
                 if wanted.field and answer.found.records and not answer.found.by_field:
                     return number, f"node {leader} runs an older release, which cannot filter by a field"
                 return number, answer
@@ -199,8 +199,8 @@ class RecordsApi:
             raise HttpError(503, "the node is busy with other searches", "try again") from error
 
 
-def _searches(query: RecordsQuery, numbers: list[int], whole_bytes: int) -> list[Search]:
-    since, cursor, backward = _read(query.since), _read(query.cursor), query.order == "newest"
+def _build_searches(query: RecordsQuery, numbers: list[int], whole_bytes: int) -> list[Search]:
+    since, cursor, backward = _parse_cursor(query.since), _parse_cursor(query.cursor), query.order == "newest"
     return [
         Search(
             partition=number,
@@ -221,39 +221,41 @@ def _searches(query: RecordsQuery, numbers: list[int], whole_bytes: int) -> list
     ]
 
 
-def _has_room(found: Found, wanted: Search) -> bool:
+def _can_search_further(found: Found, wanted: Search) -> bool:
     """Whether offsets are left, and the matches so far are within the limits of one search."""
     size = sum(part.size for record in found.records for part in (record.key, record.value) if part and part.whole)
     return found.low < found.high and len(found.records) < wanted.limit and size < wanted.whole_bytes // 2
 
 
-def merged(query: RecordsQuery, answers: dict[int, m.LogSearched]) -> dict[str, Any]:
+def merge_results(query: RecordsQuery, answers: dict[int, m.LogSearched]) -> dict[str, Any]:
     """The first records of all partitions by their time, and the cursor from which the next page loses no record."""
     backward = query.order == "newest"
     lists = [answer.found.records for answer in answers.values()]
     records = list(islice(heapq.merge(*lists, key=lambda record: record.timestamp, reverse=backward), query.limit))
-    cursor, more = _read(query.cursor), False
+    cursor, more = _parse_cursor(query.cursor), False
     for number, answer in answers.items():
         found = answer.found
         rest = found.records[sum(record.partition == number for record in records) :]
         cursor[number] = rest[0].offset + backward if rest else found.high if backward else found.low
         more = more or bool(rest) or found.low < found.high
-    since = _read(query.since)
+    since = _parse_cursor(query.since)
     return {
         "records": records,
         "searched": sum(answer.found.searched for answer in answers.values()),
         "more": more,
-        "cursor": _written(cursor),
+        "cursor": _format_cursor(cursor),
         # A new leader's high watermark may be lower for a moment.
-        "ends": _written(since | {number: max(answer.end, since.get(number, 0)) for number, answer in answers.items()}),
+        "ends": _format_cursor(
+            since | {number: max(answer.end, since.get(number, 0)) for number, answer in answers.items()}
+        ),
     }
 
 
-def _read(text: str) -> dict[int, int]:
+def _parse_cursor(text: str) -> dict[int, int]:
     return {
         int(number): int(offset) for number, offset in (pair.split(":") for pair in text.strip().split(",") if pair)
     }
 
 
-def _written(offsets: dict[int, int]) -> str:
+def _format_cursor(offsets: dict[int, int]) -> str:
     return ",".join(f"{number}:{offset}" for number, offset in offsets.items())

@@ -17,22 +17,24 @@ from ..machine.machine import NodeMachine
 
 def actor_rows(machine: NodeMachine, states: Mapping[str, str], pids: Mapping[str, int]) -> list[ActorRow]:
     """One row an actor, the supervisor first; ``states`` and ``pids`` are what the fixed actors said last."""
-    rows = [_fixed(machine, entry, states, pids) for entry in machine.fixed.values()]
+    rows = [_fixed_actor_row(machine, entry, states, pids) for entry in machine.fixed.values()]
     for local in sorted(machine.state.locals.values(), key=lambda local: (local.topic, local.partition)):
-        if local.role is not None and (machine.state.due(local) or local.actor in machine.state.actors):
-            rows.append(_partition(machine, local))
+        if local.role is not None and (machine.state.needs_actor(local) or local.actor in machine.state.actors):
+            rows.append(_partition_row(machine, local))
     known = {row.id for row in rows}
     for actor in machine.state.actors.values():
         if actor.name not in known:
-            rows.append(_leaving(machine, actor))
+            rows.append(_orphan_actor_row(machine, actor))
     rows += (
-        _companion(machine, companion)
+        _companion_row(machine, companion)
         for companion in sorted(machine.companions.all.values(), key=lambda companion: companion.actor)
     )
     return rows
 
 
-def _fixed(machine: NodeMachine, entry: ActorEntry, states: Mapping[str, str], pids: Mapping[str, int]) -> ActorRow:
+def _fixed_actor_row(
+    machine: NodeMachine, entry: ActorEntry, states: Mapping[str, str], pids: Mapping[str, int]
+) -> ActorRow:
     state = "running" if entry.kind in ("supervisor", "node") else states.get(entry.actor, "starting")
     return ActorRow(
         kind=entry.kind,
@@ -48,32 +50,34 @@ def _fixed(machine: NodeMachine, entry: ActorEntry, states: Mapping[str, str], p
     )
 
 
-def _partition(machine: NodeMachine, local: Local) -> ActorRow:
+def _partition_row(machine: NodeMachine, local: Local) -> ActorRow:
     actor = machine.state.actors.get(local.actor)
     mine = actor if actor is not None and actor.topic_id in (local.topic_id, None) else None
     image = machine.image.partition(*local.key)
     cause = local.cause
     if not cause and local.role == FOLLOWER and image is not None and machine.state.node not in image.isr:
         cause = "not in sync"
-    row = _housed(machine, local.actor, local, mine, local.topic, local.partition)
+    row = _hosted_actor_row(machine, local.actor, local, mine, local.topic, local.partition)
     return replace(row, cause=cause, epoch=image.leader_epoch if row.epoch is None and image else row.epoch)
 
 
-def _companion(machine: NodeMachine, companion: Companion) -> ActorRow:
+def _companion_row(machine: NodeMachine, companion: Companion) -> ActorRow:
     actor = machine.companions.actors.all.get(companion.actor)
     topic_id, partition = companion.key or (None, None)
     topic = machine.image.topic_by_id(topic_id) if topic_id is not None else None
-    return _housed(machine, companion.actor, companion, actor, topic.name if topic is not None else None, partition)
+    return _hosted_actor_row(
+        machine, companion.actor, companion, actor, topic.name if topic is not None else None, partition
+    )
 
 
-def _leaving(machine: NodeMachine, actor: RunningActor) -> ActorRow:
+def _orphan_actor_row(machine: NodeMachine, actor: RunningActor) -> ActorRow:
     """An actor whose partition is deleted or led elsewhere by now."""
-    return _housed(
+    return _hosted_actor_row(
         machine, actor.name, Failures(KINDS[actor.id.kind].restart), actor, actor.id.topic, actor.id.partition
     )
 
 
-def _housed(
+def _hosted_actor_row(
     machine: NodeMachine, name: str, past: Failures, actor: RunningActor | None, topic: str | None, number: int | None
 ) -> ActorRow:
     """An actor in a worker, with its ``past`` failures. ``number`` is its partition."""

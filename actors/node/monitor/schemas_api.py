@@ -43,30 +43,30 @@ class SchemasApi:
         # With ACLs, a schema is not for everybody who may see the names of topics.
         need = Need.RECORDS if config.acls.enabled else Need.READ
         self.routes: list[Route] = [
-            Route("/api/subjects", Need.READ, self._subjects, for_users=True),
-            Route("/api/subject", need, self._subject, for_users=True),
+            Route("/api/subjects", Need.READ, self._list_subjects, for_users=True),
+            Route("/api/subject", need, self._get_subject, for_users=True),
         ]
 
-    async def _subjects(self, call: Call) -> object:
-        query = call.query(Listing)
-        return await self._page(call, m.ListSubjects(match=query.match, skip=query.skip, limit=query.limit))
+    async def _list_subjects(self, call: Call) -> object:
+        query = call.parse_query(Listing)
+        return await self._query_registry(call, m.ListSubjects(match=query.match, skip=query.skip, limit=query.limit))
 
-    async def _subject(self, call: Call) -> object:
-        query = call.query(SubjectQuery)
+    async def _get_subject(self, call: Call) -> object:
+        query = call.parse_query(SubjectQuery)
         try:
             async with asyncio.timeout(ASK_S), self._turn:
-                return await self._page(
+                return await self._query_registry(
                     call, m.ShowSubject(subject=query.name, version=query.version, against=query.against)
                 )
         except TimeoutError as error:
             raise HttpError(503, "the schema registry is busy", "try again") from error
 
-    async def _page(self, call: Call, question: m.ForUser) -> object:
+    async def _query_registry(self, call: Call, question: m.ForUser) -> object:
         if not self.on:
             return {"off": True}
         try:
-            answer = await self._peers.ask(
-                self._peers.node, m.REGISTRY, _for(call, question), m.RegistryAnswered, ASK_S
+            answer = await self._peers.request(
+                self._peers.node, m.REGISTRY, _with_caller_identity(call, question), m.RegistryAnswered, ASK_S
             )
         except LaneError as error:
             raise HttpError(503, "this node's schema registry does not answer", "try again") from error
@@ -78,23 +78,31 @@ class SchemasApi:
         peers = self._peers
         try:
             async with asyncio.timeout(DECODE_S), self._turn:
-                return (await peers.ask(peers.node, m.REGISTRY, _for(call, question), m.PartsDecoded, DECODE_S)).parts
+                return (
+                    await peers.request(
+                        peers.node, m.REGISTRY, _with_caller_identity(call, question), m.PartsDecoded, DECODE_S
+                    )
+                ).parts
         except (LaneError, TimeoutError) as error:
             problem = f"cannot decode the values: {error}" if isinstance(error, RefusedError) else "does not answer"
             raise HttpError(503, f"this node's schema registry {problem}", "try again") from error
 
-    async def encoded(self, call: Call, question: m.EncodePart) -> m.PartEncoded:
+    async def encode_key_or_value(self, call: Call, question: m.EncodePart) -> m.PartEncoded:
         """The registry's answer, or the reason why there is none."""
         peers = self._peers
         if not self.on:
             return m.PartEncoded(status=404, problem="this node runs no schema registry")
         try:
             async with asyncio.timeout(ASK_S), self._turn:
-                return await peers.ask(peers.node, m.REGISTRY, _for(call, question), m.PartEncoded, ASK_S)
+                return await peers.request(
+                    peers.node, m.REGISTRY, _with_caller_identity(call, question), m.PartEncoded, ASK_S
+                )
         except (LaneError, TimeoutError):
             return m.PartEncoded(status=503, problem="the schema registry does not answer, so nothing was published")
 
-    async def without_field(self, call: Call, values: list[Whole], field: str, equals: str | None) -> set[Whole]:
+    async def find_values_without_field(
+        self, call: Call, values: list[Whole], field: str, equals: str | None
+    ) -> set[Whole]:
         """Those of the values that lack the field, when they are decoded by their schemas. Raises ``HttpError``."""
         question = m.DecodeParts(parts=values, subjects=[], cut=0, field=field, equals=equals)
         if not values:
@@ -109,14 +117,16 @@ class SchemasApi:
             return set()
         found = await self._decode(call, m.DecodeParts(parts=parts, subjects=[], cut=0, contains=text))
 
-        def shows_text(data: bytes, decoded: m.DecodedPart | None) -> bool:
+        def contains_text(data: bytes, decoded: m.DecodedPart | None) -> bool:
             return bool(decoded.text) if decoded and (decoded.text or not decoded.problem) else has_hex(data, text)
 
         return await asyncio.to_thread(
-            lambda: {part for place, part in enumerate(parts) if shows_text(part[0], found.get(place))}
+            lambda: {part for place, part in enumerate(parts) if contains_text(part[0], found.get(place))}
         )
 
-    async def decoded(self, call: Call, topic: str, records: Sequence[ShownRecord], cut: int) -> list[ShownRecord]:
+    async def decode_records(
+        self, call: Call, topic: str, records: Sequence[ShownRecord], cut: int
+    ) -> list[ShownRecord]:
         """The records with JSON in place of the keys and values that name a schema, and without their whole bytes."""
         parts = [part for record in records for part in (record.key, record.value) if part and part.whole is not None]
         if not parts:
@@ -129,20 +139,23 @@ class SchemasApi:
             found = await self._decode(call, question)
         except HttpError as error:
             problem = str(error)
-        shown = iter([_shown(part, found.get(place), cut, problem) for place, part in enumerate(parts)])
+        shown = iter([_with_decoded_text(part, found.get(place), cut, problem) for place, part in enumerate(parts)])
 
-        def new(part: Shown | None) -> Shown | None:
+        def decoded_or_original(part: Shown | None) -> Shown | None:
             return next(shown) if part and part.whole is not None else part
 
-        return [replace(record, key=new(record.key), value=new(record.value)) for record in records]
+        return [
+            replace(record, key=decoded_or_original(record.key), value=decoded_or_original(record.value))
+            for record in records
+        ]
 
 
-def _for(call: Call, question: m.ForUser) -> m.ForUser:
+def _with_caller_identity(call: Call, question: m.ForUser) -> m.ForUser:
     user, host = call.caller.user, call.caller.host
     return replace(question, principal=f"User:{user}", host=host) if user else question
 
 
-def _shown(part: Shown, decoded: m.DecodedPart | None, cut: int, problem: str) -> Shown:
+def _with_decoded_text(part: Shown, decoded: m.DecodedPart | None, cut: int, problem: str) -> Shown:
     if decoded is None:
         return replace(part, whole=None, problem=problem)
     part = replace(part, whole=None, subject=decoded.subject, version=decoded.version)

@@ -54,20 +54,20 @@ class Monitor(Component):
 
     @handles(m.ListEvents)
     def _list_events(self, lane: Lane, request: int, message: m.ListEvents) -> m.EventsListed:
-        return m.EventsListed(events=self.chronicle.events(message, own=True))
+        return m.EventsListed(events=self.chronicle.list_events(message, own=True))
 
     @handles(m.SearchLog)
     async def _search_log(self, lane: Lane, request: int, message: m.SearchLog) -> m.LogSearched | m.Refused:
         try:
-            return await self.search_here(message)
+            return await self.search_local_log(message)
         except LaneError as error:
             return m.Refused(code=InvalidRequestError.code, reason=str(error))
 
     @cached_property
-    def _thread(self) -> Executor:
-        return self._system.threads(1, "search")
+    def _executor(self) -> Executor:
+        return self._system.create_executor(1, "search")
 
-    async def search_here(self, message: m.SearchLog) -> m.LogSearched:
+    async def search_local_log(self, message: m.SearchLog) -> m.LogSearched:
         """Search a log that this node leads. Raises ``LaneError``."""
         if self._searches >= SEARCHES_MAX:
             raise LaneError(f"node {self.peers.node} is busy with other searches")
@@ -86,14 +86,14 @@ class Monitor(Component):
             raise LaneError(f"node {node} does not lead the partition any more")
         directory = self.data_dir / f"{image.topics[message.topic_id].name}-{wanted.partition}"
         leader, epoch = m.leader_socket(message.topic_id, wanted.partition), partition.leader_epoch
-        state = await self.peers.ask(node, leader, m.Watch(epoch=epoch, offset=-1), m.Advanced, LEADER_S)
+        state = await self.peers.request(node, leader, m.Watch(epoch=epoch, offset=-1), m.Advanced, LEADER_S)
         low, high = max(wanted.low, state.log_start), min(wanted.high, state.high_watermark)
         if message.time_ms is not None:
             question = m.FindOffset(epoch=epoch, timestamp=message.time_ms)
-            first = (await self.peers.ask(node, leader, question, m.OffsetFound, LEADER_S)).offset
+            first = (await self.peers.request(node, leader, question, m.OffsetFound, LEADER_S)).offset
             low = max(low, first if first >= 0 else high)
         found = Found(low=low, high=high)
         if low < high:
             within = replace(wanted, low=low, high=high)
-            found = await LogSearch(self._remote, directory, message.topic_id, state, within).run(self._thread)
+            found = await LogSearch(self._remote, directory, message.topic_id, state, within).run(self._executor)
         return m.LogSearched(found=found, end=state.high_watermark)

@@ -7,7 +7,7 @@ from itertools import compress
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, Route
-from logeion.console.time_slices import Recent, mapped, next_turn
+from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
 
 from ... import messages as m
 from ...metadata.image import Key
@@ -21,7 +21,7 @@ from .user_rights import UserRights
 PADDING_MS = 300_000
 
 
-def late_ms(config: Config) -> int:
+def hanging_threshold_ms(config: Config) -> int:
     """The time without a batch after which an open transaction counts as hanging."""
     return config.transactions.max_timeout_ms + PADDING_MS
 
@@ -35,18 +35,18 @@ class TransactionsApi:
         self._users = users
         self._monitor, self._logs, self._late_ms = monitor, logs, late_ms
         self._entries = monitor.offsets.details.transactions
-        self.routes: list[Route] = [Route("/api/transactions", Need.READ, self._transactions, for_users=True)]
+        self.routes: list[Route] = [Route("/api/transactions", Need.READ, self._list_transactions, for_users=True)]
 
-    async def _transactions(self, call: Call) -> object:
-        query = call.query(Listing)
+    async def _list_transactions(self, call: Call) -> object:
+        query = call.parse_query(Listing)
         (entries, complete), (logs, at_ms) = await asyncio.gather(self._entries.get(), self._logs.get())
-        rights = self._users.of(call)
+        rights = self._users.permissions_for(call)
         if rights.access is not None:
-            seen = await mapped(
+            seen = await map_in_time_slices(
                 lambda entry: rights.allows(DESCRIBE, TRANSACTIONAL_ID, entry.transactional_id), entries
             )
             entries = list(compress(entries, seen))
-        await next_turn()
+        await wait_for_time_slice()
         topics, match = self._monitor.node_state.image.topics, query.match.lower()
         held = [log for log in logs.values() if log.held_back and log.topic_id in topics]
         # The Kafka port tells a partition's producers only to a user who may read it.

@@ -61,64 +61,70 @@ class UserRights:
         self._state = state
         self._access = Access(config.acls, state.image.security, clock) if config.acls.enabled else None
 
-    def of(self, call: Call) -> Permissions:
+    def permissions_for(self, call: Call) -> Permissions:
         """The caller's rights. No ACL limits a caller who is no user: the route's ``Need`` does."""
-        return self._of(call.caller)
+        return self._caller_permissions(call.caller)
 
-    def _of(self, caller: Caller) -> Permissions:
+    def _caller_permissions(self, caller: Caller) -> Permissions:
         if not caller.user:
             return EVERYTHING
         if self._access is not None:
-            self._access.follow(self._state.image.security)
+            self._access.update_acls(self._state.image.security)
         return Permissions(self._access, f"User:{caller.user}", caller.host)
 
-    def need(self, call: Call, operation: Operation, kind: ResourceType, name: str = CLUSTER_NAME) -> Permissions:
+    def require_permission(
+        self, call: Call, operation: Operation, kind: ResourceType, name: str = CLUSTER_NAME
+    ) -> Permissions:
         """The caller's rights, which must include this one. Raises ``HttpError``."""
-        rights = self.of(call)
-        if denial := rights.denial(operation, kind, name):
+        rights = self.permissions_for(call)
+        if denial := rights.authorization_error(operation, kind, name):
             raise HttpError(403, str(denial))
         return rights
 
-    def need_named(self, call: Call, operation: Operation, kind: ResourceType, name: str) -> None:
-        """Like ``need``, for a request that uses several resources: the error says which one is denied."""
-        if denial := self.of(call).denial(operation, kind, name):
+    def require_named_permission(self, call: Call, operation: Operation, kind: ResourceType, name: str) -> None:
+        """Like ``require_permission``, for a request that uses several resources: the error says which one is denied."""
+        if denial := self.permissions_for(call).authorization_error(operation, kind, name):
             raise HttpError(403, f"{denial}: {name}")
 
-    def on_cluster(self, caller: Caller) -> list[str]:
+    def allowed_cluster_actions(self, caller: Caller) -> list[str]:
         """What the caller may do with the cluster."""
-        rights, changes = self._of(caller), Need.WRITE in caller.needs
+        rights, changes = self._caller_permissions(caller), Need.WRITE in caller.needs
         others = {
             "create_topic": changes and (rights.allows(CREATE, CLUSTER) or rights.allows(CREATE, TOPIC, None)),
             "see_actors": Need.READ in caller.needs and not caller.user,
             "steer": changes and not caller.user,
             "send_password": not caller.exposure,
         }
-        return self._words(caller, _ON_CLUSTER, CLUSTER, CLUSTER_NAME) + [word for word in others if others[word]]
+        return self._allowed_actions(caller, _ON_CLUSTER, CLUSTER, CLUSTER_NAME) + [
+            word for word in others if others[word]
+        ]
 
-    def on_topic(self, call: Call, name: str) -> list[str]:
+    def allowed_topic_actions(self, call: Call, name: str) -> list[str]:
         """What the caller may do with this topic."""
-        words = self._words(call.caller, _ON_TOPIC, TOPIC, name)
-        deletes = "trim" in words or (Need.WRITE in call.caller.needs and self.of(call).allows(DELETE, CLUSTER))
+        words = self._allowed_actions(call.caller, _ON_TOPIC, TOPIC, name)
+        deletes = "trim" in words or (
+            Need.WRITE in call.caller.needs and self.permissions_for(call).allows(DELETE, CLUSTER)
+        )
         return words + ["delete"] * deletes
 
-    def on_program(self, call: Call, name: str) -> list[str]:
+    def allowed_program_actions(self, call: Call, name: str) -> list[str]:
         """What a caller who sees this program may do with it."""
-        return self._words(call.caller, {"control": (Need.WRITE, WRITE)}, TOPIC, ORDERS_PREFIX + name)
+        return self._allowed_actions(call.caller, {"control": (Need.WRITE, WRITE)}, TOPIC, ORDERS_PREFIX + name)
 
-    def on_group(self, call: Call, name: str) -> list[str]:
+    def allowed_group_actions(self, call: Call, name: str) -> list[str]:
         """What the caller may do with this group."""
-        return self._words(call.caller, {"reset": (Need.WRITE, READ)}, GROUP, name)
+        return self._allowed_actions(call.caller, {"reset": (Need.WRITE, READ)}, GROUP, name)
 
-    def _words(
+    def _allowed_actions(
         self, caller: Caller, table: dict[str, tuple[Need, Operation]], kind: ResourceType, name: str
     ) -> list[str]:
-        allows = self._of(caller).allows
+        allows = self._caller_permissions(caller).allows
         return [word for word, (need, right) in table.items() if need in caller.needs and allows(right, kind, name)]
 
 
 def restrict_event(rights: Permissions, event: Event) -> Event | None:
     """The part of the event that a user may see."""
-    if not sees_event(rights, event):
+    if not may_see_event(rights, event):
         return None
     if event.kind != REBALANCE:
         return event
@@ -131,7 +137,7 @@ def restrict_event(rights: Permissions, event: Event) -> Event | None:
     return event if is_admin else remove_reason(event)
 
 
-def sees_event(rights: Permissions, event: Event) -> bool:
+def may_see_event(rights: Permissions, event: Event) -> bool:
     """Whether a user could learn this at the Kafka port. An unknown kind of event is for no user.
 
     An act is shown to its own user, and to the users who may give themselves every right.

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from logeion.console.progress import NO_HISTORY, Verdict, judge
+from logeion.console.progress import NO_HISTORY, Verdict, assess_progress
 
 from ...messages import GroupPositions, LogEnds
 from ...metadata.image import Key, MetadataImage
@@ -32,23 +32,25 @@ class Offsets(msgspec.Struct, kw_only=True):
     # The transactional ids that block groups, by producer id.
     transactions: dict[int, str] = {}
 
-    def select_detailed(self) -> list[GroupPositions]:
+    def groups_to_detail(self) -> list[GroupPositions]:
         """The groups that get all figures: the watched ones, and the others if they are few."""
         watched = [group for group in self.groups if group.histories or group.members]
         return self.groups if len(self.groups) - len(watched) <= UNWATCHED_MAX else watched
 
 
-def judge_group(image: MetadataImage, offsets: Offsets, group: GroupPositions) -> list[Verdict]:
+def assess_group_progress(image: MetadataImage, offsets: Offsets, group: GroupPositions) -> list[Verdict]:
     """A verdict for each partition in which the group has an offset or a member, or in which its members failed."""
     committed, owners = find_offsets(group, image), find_owners(group.assignees, image)
     histories = {(topic_id, partition): history for topic_id, partition, history in group.histories}
-    failed = (key for key, history in histories.items() if history.has_failed and key[0] in image.topics)
+    failed = (key for key, history in histories.items() if history.members_left_stuck and key[0] in image.topics)
     unassigned = group.members > 0 and not group.assignees
     verdicts = []
     for key in {*committed, *owners, *failed}:
         log, name, history = offsets.logs.get(key), image.topics[key[0]].name, histories.get(key, NO_HISTORY)
         bounds = log.bounds if log else None
-        verdict = judge(name, key[1], committed.get(key), bounds, owners.get(key), history, unassigned=unassigned)
+        verdict = assess_progress(
+            name, key[1], committed.get(key), bounds, owners.get(key), history, unassigned=unassigned
+        )
         if verdict.lag and (timestamp := offsets.timestamps.get((*key, verdict.position or 0), -1)) >= 0:
             verdict.lag_ms = max(0, offsets.at_ms - timestamp)
         if log and history.at_transaction:

@@ -39,7 +39,7 @@ class Copies:
         self._data_dir = data_dir
         self._threads: Executor | None = None
 
-    def find(self, key: Key) -> Copy | None:
+    def find_local_replica(self, key: Key) -> Copy | None:
         """None if this host has no replica of the partition."""
         node_state = self.node_state
         local, state = node_state.locals.get(key), node_state.image.partition(*key)
@@ -50,20 +50,20 @@ class Copies:
         peers = sorted(set(state.replicas) - {node_state.node}, key=lambda node: (node not in state.isr, node))
         return Copy(key, local.directory, store, config, peers)
 
-    async def run(self, work: Callable[..., T], *arguments: object) -> T:
+    async def run_in_thread(self, work: Callable[..., T], *arguments: object) -> T:
         """The result of a call that blocks."""
-        self._threads = self._threads or self.system.threads(3, "scrub")
+        self._threads = self._threads or self.system.create_executor(3, "scrub")
         return await self.system.loop.run_in_executor(self._threads, work, *arguments)
 
-    async def survey(self, copy: Copy) -> Survey:
+    async def survey_log(self, copy: Copy) -> Survey:
         """Raises ``StorageError``."""
-        return await self.run(Survey, copy.store, copy.config)
+        return await self.run_in_thread(Survey, copy.store, copy.config)
 
     async def scrub(self, copy: Copy, survey: Survey, rate: int = 0, offset: int | None = None) -> Scrub:
         """Read the log at ``rate`` bytes a second, or at full speed. Raises ``StorageError``."""
         scrub = Scrub(survey, replicated=bool(copy.peers))
-        steps = scrub.steps(offset)
-        while (cost := await self.run(lambda: next(steps, None))) is not None:
+        steps = scrub.scan_in_steps(offset)
+        while (cost := await self.run_in_thread(lambda: next(steps, None))) is not None:
             if rate:
                 await asyncio.sleep(cost / rate)
         self.bytes += scrub.bytes

@@ -10,7 +10,7 @@ from logeion.log.checks.survey import Hole, Survey
 from logeion.log.config import LONG_MAX
 from logeion.log.formats import checkpoints, names
 from logeion.log.repair import mending
-from logeion.log.restart.opening import make_directory, take_lock
+from logeion.log.restart.opening import lock_directory, make_directory
 from logeion.wire.errors import StorageError
 
 from ... import messages as m
@@ -48,10 +48,10 @@ class Mender:
         """Mend the log. If that fails, find out whether the leader's log can replace it."""
         key, passing = order.key, False
         try:
-            cause = await self._locked(order.cause)
+            cause = await self._lock_and_repair(order.cause)
         except StorageError as error:
             cause, passing = str(error), isinstance(error.__cause__, OSError) and error.__cause__.errno in TRANSIENT
-        if (cause or order.hopeless) and not passing and await self._leader_is_sound():
+        if (cause or order.hopeless) and not passing and await self._is_leader_log_intact():
             return Mended(key=key, outcome="replace")
         return Mended(
             key=key,
@@ -61,14 +61,14 @@ class Mender:
             maybe_torn=self._maybe_torn or passing,
         )
 
-    async def _locked(self, cause: str) -> str:
-        copy, store, run = self._copy, self._copy.store, self._copies.run
-        gone = bool(copy.peers) and await run(held.is_gone, store, copy.key)
+    async def _lock_and_repair(self, cause: str) -> str:
+        copy, store, run = self._copy, self._copy.store, self._copies.run_in_thread
+        gone = bool(copy.peers) and await run(held.is_log_lost, store, copy.key)
         if gone:
             await run(make_directory, store)
-        lock = await run(take_lock, store)
+        lock = await run(lock_directory, store)
         try:
-            await run(mending.begin, store, copy.config, cause)
+            await run(mending.begin_repair, store, copy.config, cause)
             if gone:
                 return (
                     f"{store.directory}: {held.GONE}: start the other replicas, stop this node and copy the directory "
@@ -78,21 +78,21 @@ class Mender:
                 await run(
                     partial(store.replace, durable=True), names.METADATA, checkpoints.encode_topic_id(copy.key[0])
                 )
-            return await self._mend()
+            return await self._repair_log()
         finally:
             store.files.close(lock)
 
-    async def _mend(self) -> str:
+    async def _repair_log(self) -> str:
         """Returns why the log is still damaged, or nothing."""
         copies, copy, clock = self._copies, self._copy, self._copies.system.loop.time
         for _ in range(ROUNDS):
             began = clock()
-            scrub = await copies.scrub(copy, await copies.survey(copy))
+            scrub = await copies.scrub(copy, await copies.survey_log(copy))
             self._scrub_s = clock() - began
             if not scrub.holes:
-                await copies.run(mending.finish, scrub)
+                await copies.run_in_thread(mending.finish_repair, scrub)
                 return ""
-            if left := await self._fill_all(scrub):
+            if left := await self._fill_holes(scrub):
                 directory = copy.store.directory
                 places = "; ".join(f"{directory}/{damage}" for damage in left[:NAMED])
                 return (
@@ -101,26 +101,26 @@ class Mender:
                 )
         return f"{copy.store.directory} is damaged again after each repair: replace the disk"
 
-    async def _fill_all(self, scrub: Scrub) -> list[Hole]:
+    async def _fill_holes(self, scrub: Scrub) -> list[Hole]:
         """Returns the holes that stay. The last hole is filled first, so the others keep their positions."""
-        survey, run = scrub.survey, self._copies.run
-        left = [hole for hole in reversed(scrub.holes) if not await self._fill(survey, hole)]
+        survey, run = scrub.survey, self._copies.run_in_thread
+        left = [hole for hole in reversed(scrub.holes) if not await self._fill_hole(survey, hole)]
         if left:
             hole = left[-1]
             # Records that no other replica has were never acknowledged with acks=all. The only copy is never cut.
             unsure = not self._copy.peers or self._silent or hole.start < self._committed
-            if hole.start < survey.certain or (unsure and not await self._leader_is_sound()):
+            if hole.start < survey.certain or (unsure and not await self._is_leader_log_intact()):
                 self._maybe_torn = bool(self._silent) and hole.start >= max(survey.certain, self._committed)
                 return left[::-1]
             if len(left) == len(scrub.holes):
-                await run(mending.cut, survey, hole)
-        await run(mending.index_anew, survey.store, survey.config, [hole.segment for hole in scrub.holes])
+                await run(mending.truncate_at_hole, survey, hole)
+        await run(mending.rebuild_segment_indexes, survey.store, survey.config, [hole.segment for hole in scrub.holes])
         return []
 
-    async def _fill(self, survey: Survey, hole: Hole) -> bool:
-        patch, run = mending.Patch(survey, hole), self._copies.run
+    async def _fill_hole(self, survey: Survey, hole: Hole) -> bool:
+        patch, run = mending.Patch(survey, hole), self._copies.run_in_thread
         try:
-            while patch.offset < hole.end and await self._extend(survey, patch, hole):
+            while patch.offset < hole.end and await self._extend_patch_from_peer(survey, patch, hole):
                 if hole.end == LONG_MAX and patch.offset >= survey.certain and self._is_spare():
                     break  # a follower fetches the rest
             whole = patch.offset >= (hole.end if hole.end < LONG_MAX else max(survey.certain, hole.start + 1))
@@ -135,14 +135,14 @@ class Mender:
         await run(patch.discard)
         return whole
 
-    async def _extend(self, survey: Survey, patch: mending.Patch, hole: Hole) -> bool:
+    async def _extend_patch_from_peer(self, survey: Survey, patch: mending.Patch, hole: Hole) -> bool:
         """Whether a peer had the next batches."""
         topic_id, partition = self._copy.key
         asked = m.ReadCopy(topic_id=topic_id, partition=partition, offset=patch.offset, end=hole.end)
         for node in [peer for peer in self._copy.peers if peer not in self._silent]:
             answer = None
             if node not in self._node_state.image.fenced:
-                answer = await self._peers.try_ask(node, m.REPAIR, asked, m.CopyRead, ASK_S)
+                answer = await self._peers.try_request(node, m.REPAIR, asked, m.CopyRead, ASK_S)
             if answer is None:
                 self._silent.add(node)
                 continue
@@ -151,7 +151,9 @@ class Mender:
             if (answer.compacted or survey.is_compacted(patch.offset)) and self._is_spare():
                 continue
             sparse = answer.compacted or survey.config.compact
-            if await self._copies.run(partial(patch.add, answer.batches, committed=answer.committed, sparse=sparse)):
+            if await self._copies.run_in_thread(
+                partial(patch.add_peer_batches, answer.batches, committed=answer.committed, sparse=sparse)
+            ):
                 self.fetched += len(answer.batches)
                 return True
         return False
@@ -159,7 +161,7 @@ class Mender:
     def _is_spare(self) -> bool:
         return self._node_state.is_spare(self._node_state.locals[self._copy.key])
 
-    async def _leader_is_sound(self) -> bool:
+    async def _is_leader_log_intact(self) -> bool:
         """Whether another replica leads, and has just read its whole log. An older release cannot, and is believed."""
         topic_id, partition = self._copy.key
         asked = m.CheckCopy(topic_id=topic_id, partition=partition)
@@ -167,7 +169,7 @@ class Mender:
             if not supports(self._node_state.image.brokers[state.leader].features, SETTINGS, 1):
                 return True
             try:
-                answer = await self._peers.ask(state.leader, m.REPAIR, asked, m.CopyChecked, ASK_S)
+                answer = await self._peers.request(state.leader, m.REPAIR, asked, m.CopyChecked, ASK_S)
             except LaneError as error:
                 return f"no {m.REPAIR} here" in str(error)
             if answer.sound is not None:

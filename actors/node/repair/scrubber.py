@@ -40,46 +40,48 @@ class Scrubber:
             keys = list(self._copies.node_state.locals)
             self._copies.system.chance.shuffle(keys)
             for key in keys:
-                await self.check(key, rate)
+                await self.check_log(key, rate)
                 await asyncio.sleep(LOG_BYTES / rate)
             self.rounds += 1
             await asyncio.sleep(pause_s)
 
-    async def check(self, key: Key, rate: int = 0, offset: int | None = None) -> bool:
+    async def check_log(self, key: Key, rate: int = 0, offset: int | None = None) -> bool:
         """Whether the log, or its segment with this offset, was read and is sound."""
-        first, where = await self._look(key, rate, offset)
+        first, where = await self._find_first_damage(key, rate, offset)
         if not first:
             return first is not None
         await asyncio.sleep(SETTLE_S)
-        second, _ = await self._look(key, rate if where is None else 0, where)
+        second, _ = await self._find_first_damage(key, rate if where is None else 0, where)
         if second == first:
             self._found(Damaged(key=key, cause=first))
         return False
 
-    def _serves(self, key: Key) -> bool:
+    def _is_serving(self, key: Key) -> bool:
         node_state = self._copies.node_state
-        return key in node_state.locals and node_state.serving(node_state.locals[key])
+        return key in node_state.locals and node_state.is_serving(node_state.locals[key])
 
-    async def _look(self, key: Key, rate: int, offset: int | None) -> tuple[str | None, int | None]:
+    async def _find_first_damage(self, key: Key, rate: int, offset: int | None) -> tuple[str | None, int | None]:
         """The first damage, and its segment. "" for a sound log; None for a log that cannot be judged now."""
-        copies, copy = self._copies, self._copies.find(key)
-        if copy is None or not self._serves(key):
+        copies, copy = self._copies, self._copies.find_local_replica(key)
+        if copy is None or not self._is_serving(key):
             return None, None
         try:
-            survey = await copies.survey(copy)
+            survey = await copies.survey_log(copy)
             # The only replica of a partition serves before its log is recovered.
             if survey.swaps or (survey.crashed and not copy.peers):
                 return None, None
-            if copy.peers and not await copies.run(has_topic_id, copy):
+            if copy.peers and not await copies.run_in_thread(has_topic_id, copy):
                 return f"{names.METADATA} does not name the topic", offset
             scrub = await copies.scrub(copy, survey, rate, offset)
         except StorageError as error:
             log.debug("%s is not scrubbed: %s", copy.name, error)
             gone = isinstance(error.__cause__, OSError) and error.__cause__.errno in (errno.ENOENT, errno.EIO)
-            return str(error) if gone and copy.peers and self._serves(key) else None, offset
-        return scrub.finding if self._serves(key) else None, scrub.losses[0].segment if scrub.losses else offset
+            return str(error) if gone and copy.peers and self._is_serving(key) else None, offset
+        return scrub.first_damage_message if self._is_serving(key) else None, scrub.confirmed_holes[
+            0
+        ].segment if scrub.confirmed_holes else offset
 
 
 def has_topic_id(copy: Copy) -> bool:
     """Whether the directory is this topic's, and not that of an earlier topic of its name. Blocks."""
-    return copy.store.decoded(names.METADATA, checkpoints.decode_topic_id) == copy.key[0]
+    return copy.store.read_decoded(names.METADATA, checkpoints.decode_topic_id) == copy.key[0]

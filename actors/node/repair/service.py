@@ -6,10 +6,10 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable
 
-from logeion.console.metrics import single
+from logeion.console.metrics import unlabelled_metric
 from logeion.console.view import Metric
 from logeion.log.checks.at_rest import LogAtRest
-from logeion.log.checks.scrub import sound_batches
+from logeion.log.checks.scrub import read_intact_batches
 from logeion.log.checks.survey import Survey
 from logeion.log.formats import names
 from logeion.wire.errors import KafkaStorageError, StorageError
@@ -52,39 +52,39 @@ class Repairs(Component):
         counts, damaged = self._counts, sum(bool(local.damage) for local in self.copies.node_state.locals.values())
         restored = counts["replica.restored"] + counts["replica.replaced"]
         return [
-            single("logeion_replicas_damaged", damaged),
-            single("logeion_damage_found_total", counts["replica.damaged"]),
-            single("logeion_replicas_restored_total", restored),
-            single("logeion_repair_bytes_total", self._fetched),
-            single("logeion_scrub_bytes_total", self.copies.bytes),
-            single("logeion_scrub_rounds_total", self.scrubber.rounds),
+            unlabelled_metric("logeion_replicas_damaged", damaged),
+            unlabelled_metric("logeion_damage_found_total", counts["replica.damaged"]),
+            unlabelled_metric("logeion_replicas_restored_total", restored),
+            unlabelled_metric("logeion_repair_bytes_total", self._fetched),
+            unlabelled_metric("logeion_scrub_bytes_total", self.copies.bytes),
+            unlabelled_metric("logeion_scrub_rounds_total", self.scrubber.rounds),
         ]
 
     # The logs of this host
 
-    def suspect(self, key: Key, offset: int | None) -> None:
+    def scrub_now(self, key: Key, offset: int | None) -> None:
         """Scrub the segment of this offset, or the whole log, now."""
 
-        async def check() -> None:
-            if await self.scrubber.check(key, offset=offset):
+        async def scrub_suspect() -> None:
+            if await self.scrubber.check_log(key, offset=offset):
                 await asyncio.sleep(SUSPECT_AGAIN_S)
             self._suspects.discard(key)
 
         if key not in self._suspects and len(self._suspects) < SUSPECTS_MAX:
             self._suspects.add(key)
-            self.spawn(check())
+            self.spawn(scrub_suspect())
 
-    def mend(self, order: Mend) -> None:
+    def start_repair(self, order: Mend) -> None:
         """Try to mend this log, and tell the machine ``Mended``."""
-        self.spawn(self._mend(order))
+        self.spawn(self._run_repair(order))
 
-    async def _mend(self, order: Mend) -> None:
-        local, note = self.copies.node_state.locals[order.key], self.monitor.chronicle.replica
+    async def _run_repair(self, order: Mend) -> None:
+        local, note = self.copies.node_state.locals[order.key], self.monitor.chronicle.record_replica_event
         if not local.repairs:
             note("error", "damaged", local.directory, f"is damaged: {order.cause}")
         result, fetched = Mended(key=order.key, outcome="stuck"), 0
         async with self._turns:
-            if (copy := self.copies.find(order.key)) is not None:
+            if (copy := self.copies.find_local_replica(order.key)) is not None:
                 mender = Mender(self.copies, self.monitor.peers, copy)
                 result, fetched = await mender.run(order), mender.fetched
         self._fetched += fetched
@@ -99,32 +99,32 @@ class Repairs(Component):
     # For other Nodes
 
     @handles(m.ReadCopy, m.CheckCopy)
-    async def _answer(self, lane: Lane, request: int, message: m.ReadCopy | m.CheckCopy) -> m.Message:
-        copy = self.copies.find((message.topic_id, message.partition))
+    async def _on_peer_request(self, lane: Lane, request: int, message: m.ReadCopy | m.CheckCopy) -> m.Message:
+        copy = self.copies.find_local_replica((message.topic_id, message.partition))
         try:
             if copy is None:
                 raise StorageError("this node does not know of such a replica")
             if isinstance(message, m.CheckCopy):
-                return m.CopyChecked(sound=await self._check(copy.key))
-            return await self.copies.run(_lend, copy, message)
+                return m.CopyChecked(sound=await self._poll_scrub_result(copy.key))
+            return await self.copies.run_in_thread(_read_batches_for_peer, copy, message)
         except StorageError as error:
             return m.Refused(code=KafkaStorageError.code, reason=str(error))
 
-    async def _check(self, key: Key) -> bool | None:
+    async def _poll_scrub_result(self, key: Key) -> bool | None:
         task = self._checks.get(key)
         if task is None:
-            task = self._checks[key] = self.spawn(self.scrubber.check(key))
+            task = self._checks[key] = self.spawn(self.scrubber.check_log(key))
             task.add_done_callback(lambda _: self._checks.pop(key))
         await asyncio.wait([task], timeout=ASK_S / 2)
         return task.result() if task.done() else None
 
 
-def _lend(copy: Copy, asked: m.ReadCopy) -> m.CopyRead:
+def _read_batches_for_peer(copy: Copy, asked: m.ReadCopy) -> m.CopyRead:
     if not has_topic_id(copy):
         return m.CopyRead()
     survey = Survey(copy.store, copy.config)
     if survey.crashed or names.FAILED in survey.sizes:
         # Otherwise the page cache has all that the journal has.
-        survey = LogAtRest(copy.store.directory, copy.store.files).survey(copy.config, searches=False)
-    batches = sound_batches(survey, asked.offset, asked.end)
+        survey = LogAtRest(copy.store.directory, copy.store.files).build_survey(copy.config, searches=False)
+    batches = read_intact_batches(survey, asked.offset, asked.end)
     return m.CopyRead(batches=batches, committed=survey.committed, compacted=survey.is_compacted(asked.offset))

@@ -92,30 +92,30 @@ class ClusterView(Component):
         return leader if leader in self.image.brokers and leader not in self.image.fenced else self.node
 
     @property
-    def shown(self) -> tuple[int, int, int]:
+    def metadata_cache_key(self) -> tuple[int, int, int]:
         """What Metadata responses depend on: one that was cached while this was the same is still valid."""
         return self.image.version, self._offline_changes, self.controller_id
 
-    def advertised(self, local: tuple[str, int]) -> tuple[str, int]:
+    def advertised_address(self, local: tuple[str, int]) -> tuple[str, int]:
         """Host and port to tell a client that connected to ``local``: the configured ones, otherwise ``local``."""
-        advertise = self.config.listeners.at(local[1]).advertise
+        advertise = self.config.listeners.listener_at_port(local[1]).advertise
         return parse_address(advertise, local[1]) if advertise else local
 
-    def running(self, topic_id: str, partition: int) -> bool:
+    def is_leader_running(self, topic_id: str, partition: int) -> bool:
         """Whether a leader of the partition runs on this host, as Node says."""
         return (topic_id, partition) in self.leaders
 
-    def offline(self, topic_id: str, partition: int) -> bool:
+    def is_offline(self, topic_id: str, partition: int) -> bool:
         """Whether no process leads this partition here and none will start by itself (its disk failed, say)."""
         return (topic_id, partition) in self._offline
 
     def set_offline(self, key: Key, offline: bool) -> None:
-        """Note whether this partition is ``offline`` now."""
+        """Note whether this partition is ``is_offline`` now."""
         if offline != (key in self._offline):
             self._offline ^= {key}
             self._offline_changes += 1
 
-    def leader_code(self, topic_id: str, partition: int) -> int:
+    def leader_error_code(self, topic_id: str, partition: int) -> int:
         """0 if this host leads the partition, otherwise the Kafka error to answer: 3, 5 or 6."""
         state = self.image.partition(topic_id, partition)
         if state is None:
@@ -137,7 +137,7 @@ class ClusterView(Component):
         """
         return await self.waiters.wait(lambda: None if condition() else ANYTHING, timeout_s)
 
-    async def wait_running(self, topic_ids: Iterable[str], timeout_s: float) -> bool:
+    async def wait_leaders_running(self, topic_ids: Iterable[str], timeout_s: float) -> bool:
         """Wait until every leader of these topics that belongs on this node has run; False if that takes too long."""
         coming = [
             (topic_id, partition)
@@ -146,14 +146,14 @@ class ClusterView(Component):
             for partition in topic.partitions
         ]
 
-        def lacks() -> Key | None:
-            while coming and (self.running(*coming[-1]) or self.leader_code(*coming[-1])):
+        def next_missing_leader() -> Key | None:
+            while coming and (self.is_leader_running(*coming[-1]) or self.leader_error_code(*coming[-1])):
                 coming.pop()
             return coming[-1] if coming else None
 
-        return await self.waiters.wait(lacks, timeout_s)
+        return await self.waiters.wait(next_missing_leader, timeout_s)
 
-    def changed(self, partitions: Collection[Key] = ()) -> None:
+    def notify_changed(self, partitions: Collection[Key] = ()) -> None:
         """Count a change of the image or of the running processes, and wake those that wait for it.
 
         ``partitions`` are those that have changed in the image, or whose leader's process has.
@@ -162,17 +162,17 @@ class ClusterView(Component):
         subjects: list[Hashable] = [*partitions]
         while self._awaited and self._awaited[0] <= self.applied:
             subjects.append(heapq.heappop(self._awaited))
-        self.waiters.changed(subjects)
+        self.waiters.notify_changed(subjects)
 
-    def follow(self, run_dir: Path, on_applied: Callable[[Committed], None]) -> MetadataLane:
+    def follow_metadata(self, run_dir: Path, on_applied: Callable[[Committed], None]) -> MetadataLane:
         """Keep this view current, in a process that is no Gateway. ``on_applied`` runs before the waiters."""
 
-        def take(message: Committed) -> None:
+        def on_committed(message: Committed) -> None:
             self.apply(message.offset, message.next_offset, message.records, message.snapshot)
             on_applied(message)
-            self.changed()
+            self.notify_changed()
 
-        return self.subscribe(run_dir, take, lambda: self.applied)
+        return self.subscribe(run_dir, on_committed, lambda: self.applied)
 
     def subscribe(
         self, run_dir: Path, take: Callable[[Committed], None], applied: Callable[[], int], *, packed: bool = False
@@ -191,20 +191,20 @@ class ClusterView(Component):
             image=lambda: self.image,
             applied=applied,
             take=on_committed,
-            on_open=self.controller_connected,
-            on_closed=partial(self.controller_connected, None),
+            on_open=self.set_controller_lane,
+            on_closed=partial(self.set_controller_lane, None),
             longest_s=CONTROLLER_S,
             packed=packed,
         )
 
-    def controller_connected(self, lane: Lane | None) -> None:
+    def set_controller_lane(self, lane: Lane | None) -> None:
         """Take the new lane to the Controller, or None if the lane closed."""
         self._controller = lane
         if lane is None:
             self.confirmation.end_lease()
-        self.changed()
+        self.notify_changed()
 
-    async def ask_controller(self, message: Message, timeout_s: float) -> AnyMessage:
+    async def call_controller(self, message: Message, timeout_s: float) -> AnyMessage:
         """The Controller's answer; waits while the Controller restarts.
 
         Raises ``RefusedError`` (code, reason), ``LaneClosed`` and ``LaneTimeout`` (then the request may have been
@@ -219,7 +219,7 @@ class ClusterView(Component):
         # ping the Controller, and a healthy Controller answers pings.
         return await self.suspicion.request(lane, message, timeout_s=max(0.05, deadline - self.loop.time()))
 
-    async def ask_replica(self, topic_id: str, partition: int, message: Message, timeout_s: float) -> AnyMessage:
+    async def call_replica(self, topic_id: str, partition: int, message: Message, timeout_s: float) -> AnyMessage:
         """The answer of this host's follower of the partition. Raises ``OSError`` if none runs, or ``LaneError``."""
         lane = await self.system.dial(socket_path(self.data_dir / "run", f"replica-{topic_id}-{partition}"))
         try:
@@ -237,12 +237,12 @@ class ClusterView(Component):
         touched: dict[Key, None] = {}
         before: list[Topic] = []
         if snapshot:
-            if self.image.goes_back(self.applied, next_offset, records):
+            if self.image.is_stale_snapshot(self.applied, next_offset, records):
                 raise ValueError(f"a snapshot of the metadata up to {next_offset}, but {self.applied} is applied")
             # The new image continues the versions of the old one, so that nothing made from the old one seems current.
             touched.update(((state.topic_id, state.partition), None) for state in self.image.partitions())
             before += self.image.topics.values()
-            self.image = self.image.restored(())
+            self.image = self.image.build_from_snapshot(())
         elif offset > self.applied:
             raise ValueError(f"metadata from offset {offset} on, but only {self.applied} is applied")
         else:
@@ -250,7 +250,7 @@ class ClusterView(Component):
         for record in records:
             if type(record) is PartitionChanged:
                 # Nothing waits for a new partition.
-                if self.image.put(record) is not None:
+                if self.image.put_partition(record) is not None:
                     touched[record.topic_id, record.partition] = None
                 continue
             if type(record) is TopicDeleted and record.topic_id in self.image.topics:
@@ -258,7 +258,7 @@ class ClusterView(Component):
             self.image.apply(record)
         self.applied = max(self.applied, next_offset)
         if self.access is not None:
-            self.access.follow(self.image.security)
+            self.access.update_acls(self.image.security)
         return touched, [topic for topic in before if topic.topic_id not in self.image.topics]
 
     def close(self) -> None:

@@ -37,7 +37,7 @@ class View(Protocol):
     loop: asyncio.AbstractEventLoop
 
     def spawn(self, work: Coroutine[Any, Any, bool]) -> asyncio.Task[bool]: ...
-    async def ask_controller(self, message: Message, timeout_s: float) -> AnyMessage: ...
+    async def call_controller(self, message: Message, timeout_s: float) -> AnyMessage: ...
     async def wait_applied(self, committed: int, timeout_s: float) -> bool: ...
 
 
@@ -70,7 +70,7 @@ class Confirmation:
         """For how long requests have brought no confirmation."""
         return 0.0 if self._unanswered_since is None else self._cluster.loop.time() - self._unanswered_since
 
-    def since(self, began: float) -> bool:
+    def has_held_since(self, began: float) -> bool:
         """Whether a confirmation has held at some moment since ``began``."""
         return self._single_node or self._lease_end >= began
 
@@ -78,20 +78,20 @@ class Confirmation:
         """Whether a confirmation has come that was asked for after ``began``."""
         return self._single_node or self._confirmed_at >= began
 
-    def soon(self, began: float) -> bool:
+    def is_expected_soon(self, began: float) -> bool:
         """Whether no confirmation has held since ``began``, but one is likely within ``PROMPT_S``."""
-        if self.since(began):
+        if self.has_held_since(began):
             return False
         late = self._asking is not None and self._cluster.loop.time() > self._asked_at + PROMPT_S
         return self._was_prompt and not late
 
-    def keep(self) -> None:
+    def renew_if_due(self) -> None:
         """Renew the confirmation before it runs out; the fetch that calls this does not wait for the answer."""
         if self._single_node or self._asking is not None:
             return
         now = self._cluster.loop.time()
         if now > self._lease_end - self._lease_s / 2 and now > self._asked_at + AGAIN_S:
-            self._ask_now(ASK_S)
+            self._start_request(ASK_S)
 
     def end_lease(self) -> None:
         """Later fetches need a confirmation that is asked for from now on: other nodes may take this one for killed."""
@@ -101,11 +101,11 @@ class Confirmation:
             # The next fetch renews the lease without the usual pause.
             self._asked_at = -ASK_S
 
-    def _ask_now(self, timeout_s: float) -> asyncio.Task[bool]:
+    def _start_request(self, timeout_s: float) -> asyncio.Task[bool]:
         self._asked_at = self._cluster.loop.time()
         if self._unanswered_since is None:
             self._unanswered_since = self._asked_at
-        self._asking = self._cluster.spawn(self._ask(timeout_s))
+        self._asking = self._cluster.spawn(self._request_confirmation(timeout_s))
         return self._asking
 
     async def confirm(self, timeout_s: float, *, began: float | None = None) -> bool:
@@ -117,7 +117,7 @@ class Confirmation:
             left = deadline - self._cluster.loop.time()
             if left <= 0:
                 return False
-            asking = self._asking or self._ask_now(min(left, ASK_S))
+            asking = self._asking or self._start_request(min(left, ASK_S))
             await asyncio.wait([asking], timeout=left)
             if asking.done() and (asking.cancelled() or not asking.result()):
                 await asyncio.sleep(AGAIN_S)
@@ -126,18 +126,18 @@ class Confirmation:
     async def catch_up(self) -> bool:
         """Wait until the image has all that is committed, also on a single node; False after ``CATCH_UP_S``."""
         deadline = self._cluster.loop.time() + CATCH_UP_S
-        while not await self._ask_now(ASK_S):
+        while not await self._start_request(ASK_S):
             if self._cluster.loop.time() > deadline:
                 return False
             await asyncio.sleep(AGAIN_S)
         return True
 
-    async def _ask(self, timeout_s: float) -> bool:
+    async def _request_confirmation(self, timeout_s: float) -> bool:
         """Send one request; True if its reply is a confirmation."""
         cluster, began = self._cluster, self._cluster.loop.time()
         prompt = False
         try:
-            quorum = await cluster.ask_controller(DescribeQuorum(), timeout_s)
+            quorum = await cluster.call_controller(DescribeQuorum(), timeout_s)
             if not isinstance(quorum, QuorumDescribed) or not self._has_majority(quorum):
                 return False
             if not await cluster.wait_applied(quorum.committed, timeout_s):

@@ -1,6 +1,6 @@
 """How an actor dials the leader of a partition, or the actor beside that leader, on this host or on another.
 
-``dial_leader`` makes one attempt, and checks the leader epoch. ``reach`` repeats attempts, and a ``LanePool`` shares
+``dial_leader`` makes one attempt, and checks the leader epoch. ``dial_until_accepted`` repeats attempts, and a ``LanePool`` shares
 the lane. ``LeaderLanes`` is such a pool for an actor that has an image of the metadata.
 """
 
@@ -106,20 +106,22 @@ class LeaderLanes:
             else:
                 lane.call(message, on_reply=on_reply, timeout_s=timeout_s)
 
-        self._pool.use(Route(state.topic_id, state.partition, state.leader, state.leader_epoch), send, on_reply)
+        self._pool.run_when_connected(
+            Route(state.topic_id, state.partition, state.leader, state.leader_epoch), send, on_reply
+        )
 
-    def follow(self, image: MetadataImage) -> None:
+    def on_metadata_changed(self, image: MetadataImage) -> None:
         """The image has changed: fail the requests to leaders whose epoch is over."""
         self._image = image
         # A job that has not begun yet will see this image.
-        if self._cleanup_jobs.jobs < 2:
+        if self._cleanup_jobs.job_count < 2:
             self._cleanup_jobs.add(self._drop_outdated())
 
     def _drop_outdated(self) -> Steps[None]:
-        for route in self._pool.in_use:
+        for route in self._pool.active_keys:
             state = self._image.partition(route.topic_id, route.partition)
             if state is None or (state.leader, state.leader_epoch) != (route.leader, route.epoch):
-                self._pool.retire(route, "the partition has a new leader epoch")
+                self._pool.close_when_drained(route, "the partition has a new leader epoch")
             yield None
 
     def close(self) -> None:

@@ -23,7 +23,7 @@ class LimitReports(Component):
         self._reported_at: dict[str, float] = {}
         self._has_timer = False
 
-    def refused(self, setting: str, cause: str) -> None:
+    def report_refusal(self, setting: str, cause: str) -> None:
         """This limit has refused a client. Node names the limit if the refusals go on."""
         now = self.loop.time()
         if setting not in self._reported_at or now >= self._reported_at[setting] + REPORT_S:
@@ -36,7 +36,7 @@ class LimitReports(Component):
         self.waits[who] = began, setting, cause
         if not self._has_timer:
             self._has_timer = True
-            self.after(REPORT_S, self._report_long_waits)
+            self.call_later(REPORT_S, self._report_long_waits)
 
     def end_wait(self, who: Hashable) -> None:
         """``who`` goes on, or is gone. It need not have waited."""
@@ -52,4 +52,4 @@ class LimitReports(Component):
                 self._tell_node(LimitReached(setting=setting, cause=cause, waited_s=now - began))
         self._has_timer = bool(self.waits)
         if self._has_timer:
-            self.after(REPORT_S, self._report_long_waits)
+            self.call_later(REPORT_S, self._report_long_waits)

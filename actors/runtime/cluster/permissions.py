@@ -54,16 +54,16 @@ class Access:
         self._settings = settings
         self._log_limit = LogLimit(clock)
         self.denials: int = 0
-        self._begin(image)
+        self._rebuild_authorizer(image)
 
-    def _begin(self, image: SecurityImage) -> None:
+    def _rebuild_authorizer(self, image: SecurityImage) -> None:
         self._authorizer = Authorizer(image, self._settings.super_users, self._settings.allow_if_no_acl)
         self._decisions: dict[tuple[str, str, int, int, str | None], bool] = {}
 
-    def follow(self, image: SecurityImage) -> None:
+    def update_acls(self, image: SecurityImage) -> None:
         """Decide by this image from now on, also for connections that are open."""
-        if not self._authorizer.fits(image):
-            self._begin(image)
+        if not self._authorizer.is_current_for(image):
+            self._rebuild_authorizer(image)
 
     def allows(self, principal: str, host: str, operation: int, kind: int, name: str | None) -> bool:
         """Whether the client has this permission; without a name, whether it has it for any resource of the type."""
@@ -71,7 +71,7 @@ class Access:
         allowed = self._decisions.get(key)
         if allowed is None:
             if name is None:
-                allowed = self._authorizer.allows_some(principal, host, operation, kind)
+                allowed = self._authorizer.allows_any_resource(principal, host, operation, kind)
             else:
                 allowed = self._authorizer.allows(principal, host, operation, kind, name)
             if len(self._decisions) >= DECISIONS_MAX:
@@ -80,19 +80,21 @@ class Access:
                 self._decisions[key] = allowed
         return allowed
 
-    def denial(
+    def authorization_error(
         self, permissions: Permissions, operation: Operation, kind: ResourceType, name: str
     ) -> KafkaError | None:
-        """``Permissions.denial`` for Produce and Fetch: a permission that was used before costs one look-up."""
+        """``Permissions.authorization_error`` for Produce and Fetch: a permission that was used before costs one look-up."""
         if self._decisions.get((permissions.principal, permissions.host, operation, kind, name)):
             return None
-        return permissions.denial(operation, kind, name)
+        return permissions.authorization_error(operation, kind, name)
 
-    def refuse(self, principal: str, host: str, operation: Operation, kind: ResourceType, name: str) -> KafkaError:
+    def record_denial(
+        self, principal: str, host: str, operation: Operation, kind: ResourceType, name: str
+    ) -> KafkaError:
         """Log a denial, and return its error. The error has no name: a client may know only the id of a topic."""
         self.denials += 1
         permission, what = operation.name, kind.name.lower().replace("_", " ")
-        if self._log_limit.due(f"{principal} {host}", f"{permission} {what}"):
+        if self._log_limit.should_log(f"{principal} {host}", f"{permission} {what}"):
             log.warning(
                 "denied: %r at %s lacks the %s permission on %s %r", principal, host, permission, what, name[:NAME_MAX]
             )
@@ -110,17 +112,19 @@ class Permissions(NamedTuple):
         """Whether the client has this permission. Nothing is logged, so lists are filtered with this method."""
         return self.access is None or self.access.allows(self.principal, self.host, operation, kind, name)
 
-    def denial(self, operation: Operation, kind: ResourceType, name: str = CLUSTER_NAME) -> KafkaError | None:
+    def authorization_error(
+        self, operation: Operation, kind: ResourceType, name: str = CLUSTER_NAME
+    ) -> KafkaError | None:
         """The error to answer if the client lacks this permission; the denial is logged."""
         if self.access is None or self.allows(operation, kind, name):
             return None
-        return self.access.refuse(self.principal, self.host, operation, kind, name)
+        return self.access.record_denial(self.principal, self.host, operation, kind, name)
 
-    def creation_denial(self, topic: str) -> KafkaError | None:
+    def create_authorization_error(self, topic: str) -> KafkaError | None:
         """The error if the client may not create this topic. The permission on the cluster counts for all topics."""
-        return None if self.allows(CREATE, CLUSTER) else self.denial(CREATE, TOPIC, topic)
+        return None if self.allows(CREATE, CLUSTER) else self.authorization_error(CREATE, TOPIC, topic)
 
-    def operations(self, kind: ResourceType, name: str = CLUSTER_NAME) -> int:
+    def authorized_operations(self, kind: ResourceType, name: str = CLUSTER_NAME) -> int:
         """The client's authorized operations on a resource; none if the client may not describe the resource."""
         if not self.allows(DESCRIBE, kind, name):
             return 0

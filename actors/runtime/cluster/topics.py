@@ -32,8 +32,8 @@ class Topics:
         """Begin to follow; the second time does nothing."""
         if not self._started:
             self._started = True
-            self._system.metadata.add_reader(self._system.loop, self._notify)
-            self._system.metadata.follow(socket_path(self._run_dir, "controller"))
+            self._system.metadata.add_reader(self._system.loop, self._schedule_notification)
+            self._system.metadata.follow_controller(socket_path(self._run_dir, "controller"))
 
     @property
     def image(self) -> MetadataImage:
@@ -52,17 +52,17 @@ class Topics:
 
     def may_describe(self, settings: AclsSection, principal: str, host: str, topic: str) -> bool:
         """Whether the ACLs let this client describe the topic."""
-        if self._authorizer is None or not self._authorizer.fits(self.image.security):
+        if self._authorizer is None or not self._authorizer.is_current_for(self.image.security):
             self._authorizer = Authorizer(self.image.security, settings.super_users, settings.allow_if_no_acl)
         return self._authorizer.allows(principal, host, Operation.DESCRIBE, ResourceType.TOPIC, topic)
 
-    def _notify(self) -> None:
+    def _schedule_notification(self) -> None:
         # A paused actor hears of all changes at once.
         if not self._due:
             self._due = True
-            self._system.enter(self._changed)
+            self._system.run_as_actor(self._on_metadata_changed)
 
-    def _changed(self) -> None:
+    def _on_metadata_changed(self) -> None:
         self._due = False
         self.known.set()
         self._on_change()

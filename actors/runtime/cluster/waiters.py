@@ -44,7 +44,7 @@ class Waiters:
             self._remove(waiter)
         return True
 
-    def changed(self, subjects: Iterable[Hashable] = ()) -> None:
+    def notify_changed(self, subjects: Iterable[Hashable] = ()) -> None:
         """Check the waiters of these subjects, and wake those whose condition holds."""
         known = self._by_subject
         if not known:

@@ -11,7 +11,7 @@ from logeion.wire.errors import InvalidRequestError
 
 from ... import messages as m
 from ...lanes.lane import Lane
-from ...lanes.network_faults import is_spared
+from ...lanes.network_faults import is_exempt_from_faults
 from ...lanes.taps import taps
 from ..output.recent_log import RecentLog
 from ..specs import ActorSpec
@@ -33,7 +33,7 @@ class Debugged(Protocol):
     spec: ActorSpec
     system: System
 
-    def work(self) -> dict[str, m.Work]: ...
+    def work_metrics(self) -> dict[str, m.Work]: ...
     def inject_actor_fault(self, message: m.InjectActorFault) -> bool: ...
     def disconnect_clients(self, reason: str) -> None: ...
     def on_error_logged(self, error: m.ErrorLogged) -> None: ...
@@ -48,16 +48,16 @@ class DebugRequests:
         self._host_faults: HostFaults | None = None
         logging.getLogger().addHandler(self._log)
 
-    def answer(self, message: Asked) -> m.AnyMessage:
+    def handle_request(self, message: Asked) -> m.AnyMessage:
         """Do what Node asks for."""
         loop = self._shell.system.loop
         match message:
             case m.Inspect():
-                return m.Inspected(work=self._shell.work(), owed=self._pending_requests())
+                return m.Inspected(work=self._shell.work_metrics(), owed=self._pending_requests())
             case m.ReadLines(trace=True):
                 return m.LinesRead(lines=taps.read_trace(loop, message.actor, message.after_us))
             case m.ReadLines():
-                return m.LinesRead(lines=self._log.of(message.actor, message.after_us))
+                return m.LinesRead(lines=self._log.lines_for_actor(message.actor, message.after_us))
             case m.SetFaults():
                 self._set_faults(message.faults)
             case m.InjectActorFault(how="disconnect"):
@@ -73,25 +73,25 @@ class DebugRequests:
         mine = [fault for fault in faults if fault.verb in HOST_VERBS and Target(spec.node) in fault.targets]
         if mine or self._host_faults is not None:
             self._host_faults = self._host_faults or HostFaults(loop, spec.kind)
-            self._host_faults.change(mine)
+            self._host_faults.set_faults(mine)
 
-    def _lanes(self) -> list[tuple[Lane, m.Hello]]:
+    def _lanes_with_peers(self) -> list[tuple[Lane, m.Hello]]:
         lane_table = self._shell.system.lane_table
         return [(lane, lane.peer) for lane in lane_table.lanes() if lane.peer is not None] if lane_table else []
 
     def _pending_requests(self) -> dict[str, int]:
         """The senders of requests count them, so the metric is also correct for an actor that hangs."""
         owed: Counter[str] = Counter()
-        for lane, peer in self._lanes():
-            if lane.unanswered and peer.node == self._shell.spec.node:
-                owed[peer.actor] += lane.unanswered
+        for lane, peer in self._lanes_with_peers():
+            if lane.pending_request_count and peer.node == self._shell.spec.node:
+                owed[peer.actor] += lane.pending_request_count
         return dict(owed)
 
     def _disconnect(self, actor: str) -> None:
         """Close the connections of one actor, or of the process; without ``actor`` those that leave the node."""
         spec = self._shell.spec
-        for lane, peer in self._lanes():
+        for lane, peer in self._lanes_with_peers():
             meant = actor in (spec.actor, lane.owner.actor) if actor else peer.node != spec.node
-            if meant and not is_spared(lane.owner, peer):
+            if meant and not is_exempt_from_faults(lane.owner, peer):
                 lane.close(DISCONNECTED)
         self._shell.disconnect_clients(DISCONNECTED)

@@ -20,12 +20,12 @@ from logeion.console.steering import DESTROYING, Fault
 from ..files.large_files import LargeFiles
 from ..loop.clock import clock
 
-SYNCS = ("fdatasync", "sync_dir", "sync_all", "check_written")
+SYNCS = ("fdatasync", "sync_dir", "sync_file_system", "check_writeback_error")
 WRITES = ("pwritev", "copy")
 # The operations that each fault hits, and their error. Without an error they are slow.
 DISK: dict[str, tuple[tuple[str, ...], int]] = {
     "disk-slow": (SYNCS[:3], 0),
-    "disk-full": ((*WRITES, "mkdir", "space"), errno.ENOSPC),
+    "disk-full": ((*WRITES, "mkdir", "free_and_total_bytes"), errno.ENOSPC),
     "disk-read-only": ((*WRITES, "mkdir", "ftruncate", "rename", "link", "unlink"), errno.EROFS),
     "write-error": (WRITES, errno.EIO),
     "sync-error": (SYNCS, errno.EIO),
@@ -37,20 +37,20 @@ _ORIGINALS = {name: getattr(LargeFiles, name) for names, _ in DISK.values() for 
 SLICE_S, REST_MAX_S = 0.005, 0.2
 
 
-def _faulty(name: str, faults: Sequence[Fault]) -> Callable[..., Any]:
-    def operation(files: LargeFiles, *arguments: Any) -> Any:
+def _wrap_with_faults(name: str, faults: Sequence[Fault]) -> Callable[..., Any]:
+    def faulty_operation(files: LargeFiles, *arguments: Any) -> Any:
         for fault in faults:
             code = DISK[fault.verb][1]
             if not code:
                 time.sleep(fault.delay_ms / 1000)
-            elif code != errno.ENOSPC or name != "pwritev" or _grows(files, *arguments):
+            elif code != errno.ENOSPC or name != "pwritev" or _write_grows_file(files, *arguments):
                 raise OSError(code, f"{os.strerror(code)} (on purpose)")
         return _ORIGINALS[name](files, *arguments)
 
-    return operation
+    return faulty_operation
 
 
-def _grows(files: LargeFiles, fd: int, buffers: Sequence[bytes], at: int) -> bool:
+def _write_grows_file(files: LargeFiles, fd: int, buffers: Sequence[bytes], at: int) -> bool:
     return at + sum(map(len, buffers)) > files.size(fd)
 
 
@@ -67,12 +67,12 @@ class HostFaults:
         self._limits = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._timer: asyncio.TimerHandle | None = None
 
-    def change(self, faults: Sequence[Fault]) -> None:
+    def set_faults(self, faults: Sequence[Fault]) -> None:
         """Replace the injected faults by these faults of this node."""
         faults = [fault for fault in faults if self._kind in ONLY.get(fault.verb, (self._kind,))]
         for name, original in _ORIGINALS.items():
             matching = [fault for fault in faults if fault.verb in DISK and name in DISK[fault.verb][0]]
-            setattr(LargeFiles, name, _faulty(name, matching) if matching else original)
+            setattr(LargeFiles, name, _wrap_with_faults(name, matching) if matching else original)
         LargeFiles.write_directly = os.pwrite if LargeFiles.pwritev is _ORIGINALS["pwritev"] else None
         clocks = [fault for fault in faults if fault.verb in ("clock-jump", "clock-drift")]
         clock.skew = partial(_skew_ms, clocks) if clocks else None

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from logeion.host import short_name
+from logeion.host import short_socket_path
 
 from ...lanes.handover import bind_path
 from ...settings.config import Config
@@ -45,12 +45,12 @@ class Outage(msgspec.Struct, frozen=True, tag=True):
     key: bytes
 
 
-def reach_command(run_dir: Path) -> socket.socket:
-    """A socket for ``order``. Raises ``OSError`` unless the command watches a node that is ready."""
+def connect_to_launcher(run_dir: Path) -> socket.socket:
+    """A socket for ``send_order``. Raises ``OSError`` unless the command watches a node that is ready."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     sock.setblocking(False)
     try:
-        with short_name(run_dir / SOCKET) as name:
+        with short_socket_path(run_dir / SOCKET) as name:
             sock.connect(name)
     except OSError:
         sock.close()
@@ -58,13 +58,13 @@ def reach_command(run_dir: Path) -> socket.socket:
     return sock
 
 
-def order(command: socket.socket, outage: Outage | Stop) -> None:
+def send_order(command: socket.socket, outage: Outage | Stop) -> None:
     """Send the order, and close the socket. A command that has stopped listening ends the node anyway."""
     with command, contextlib.suppress(OSError):
         command.send(msgspec.msgpack.encode(outage))
 
 
-def end(host: str, port: int, key: bytes) -> None:
+def end_remote_outage(host: str, port: int, key: bytes) -> None:
     """Tell the command of another node to end its outage. This blocks while it looks up a host's name."""
     with contextlib.suppress(OSError):
         for family, kind, _, _, address in socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM):
@@ -84,7 +84,7 @@ class Orders:
             bind_path(self._sock, run_dir / SOCKET)
             poll.register(self._sock, select.POLLIN)
 
-    def take(self) -> Outage | Stop | None:
+    def receive(self) -> Outage | Stop | None:
         """The order that has come, if any."""
         try:
             return self._decoder.decode(self._sock.recv(DATAGRAM_MAX))
@@ -96,7 +96,7 @@ class Orders:
         self._sock.close()
 
 
-def endure(config: Config, outage: Outage, begin: Callable[[], object], stopped: Callable[[], bool]) -> None:
+def run_outage(config: Config, outage: Outage, begin: Callable[[], object], stopped: Callable[[], bool]) -> None:
     """Call ``begin``, and wait until the outage is over, another node ends it, or the command is ``stopped``."""
     log.warning("the node is %s on purpose for %g s", "paused" if outage.paused else "killed", outage.seconds)
     cluster, deadline = config.cluster, time.monotonic() + outage.seconds

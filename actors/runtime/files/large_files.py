@@ -26,7 +26,7 @@ LARGE_BYTES = 8 * 1024 * 1024
 _thread_slots = threading.Semaphore(32)
 
 
-def _free(fd: int) -> None:
+def _close_and_free_slot(fd: int) -> None:
     try:
         os.close(fd)
     finally:
@@ -42,9 +42,9 @@ def _close(fd: int) -> None:
         os.close(fd)
         return
     try:
-        threading.Thread(target=_free, args=(fd,), name="free", daemon=True).start()
+        threading.Thread(target=_close_and_free_slot, args=(fd,), name="free", daemon=True).start()
     except RuntimeError:  # the host allows no further thread
-        _free(fd)
+        _close_and_free_slot(fd)
 
 
 @contextlib.contextmanager
@@ -64,8 +64,8 @@ class LargeFiles(Files):
     data_dir: str | None = None
     write_directly: Callable[[int, Data, int], int] | None = os.pwrite
 
-    def _with_reserve(self, operation: Callable[..., T], *arguments: object, buffers: Sequence[Data] = ()) -> T:
-        return reserve.retrying(self.data_dir, partial(operation, *arguments), sum(map(len, buffers)))
+    def _retry_with_reserve(self, operation: Callable[..., T], *arguments: object, buffers: Sequence[Data] = ()) -> T:
+        return reserve.retry_on_full_disk(self.data_dir, partial(operation, *arguments), sum(map(len, buffers)))
 
     def open(self, path: str, flags: int, mode: int = 0o644) -> int:
         try:
@@ -73,27 +73,27 @@ class LargeFiles(Files):
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-        return self._with_reserve(super().open, path, flags, mode)
+        return self._retry_with_reserve(super().open, path, flags, mode)
 
     def pwritev(self, fd: int, buffers: Sequence[Data], at: int) -> int:
         try:
-            return host.write_pieces(fd, buffers, at)
+            return host.write_buffers(fd, buffers, at)
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-        return self._with_reserve(super().pwritev, fd, buffers, at, buffers=buffers)
+        return self._retry_with_reserve(super().pwritev, fd, buffers, at, buffers=buffers)
 
     def mkdir(self, path: str) -> None:
-        self._with_reserve(super().mkdir, path)
+        self._retry_with_reserve(super().mkdir, path)
 
     def rename(self, source: str, target: str) -> None:
-        self._with_reserve(super().rename, source, target)
+        self._retry_with_reserve(super().rename, source, target)
 
     def link(self, source: str, target: str) -> None:
-        self._with_reserve(super().link, source, target)
+        self._retry_with_reserve(super().link, source, target)
 
     def lock(self, path: str) -> int:
-        return self._with_reserve(super().lock, path)
+        return self._retry_with_reserve(super().lock, path)
 
     def close(self, fd: int) -> None:
         _close(fd)

@@ -13,7 +13,7 @@ PAGE = 4_096
 class OwnFiles(LargeFiles):
     """The real disk for one actor of a worker.
 
-    After ``release`` nothing can be opened, closed or removed. Objects of the actor may be thrown away much later, and
+    After ``close_all`` nothing can be opened, closed or removed. Objects of the actor may be thrown away much later, and
     Python then runs the ``finally`` blocks of their generators. Those would close files of other actors, which have got
     the same numbers, and remove files of the actor's successor.
     """
@@ -62,7 +62,7 @@ class OwnFiles(LargeFiles):
         if not self._released:
             super().unlink(path)
 
-    def release(self) -> None:
+    def close_all(self) -> None:
         """Close all that is open, for good. No thread may use these files any more."""
         self._released = True
         while self._open:

@@ -39,29 +39,29 @@ DRAWS = 12
 # Below this free space, a start tests whether it can create files. XFS reports free blocks that it does not allocate.
 DOUBTFUL = 16 * 1024 * 1024
 
-_allowance = cache(host.allowance)
+_allowance = cache(host.cpu_and_memory_limits)
 
 
 def worker_count(config: Config) -> int:
     """The most workers that the node has on this host."""
-    return config.workers(*_allowance())
+    return config.max_workers(*_allowance())
 
 
-def headroom(setting: int, disk_bytes: int) -> int:
+def headroom_bytes(setting: int, disk_bytes: int) -> int:
     """The free space that producers must leave: ``storage.reserve_bytes``, or less on a small disk."""
     return min(setting, disk_bytes // 16)
 
 
-def for_journal(config: Config, disk_bytes: int) -> int:
+def journal_budget_bytes(config: Config, disk_bytes: int) -> int:
     """The most that a worker's two journals hold together. All workers get up to three quarters of the largest file."""
     if not config.storage.reserve_bytes:
         return 2 * journal.FULL_BYTES
-    share = headroom(config.storage.reserve_bytes, disk_bytes) * 3 // 8 // worker_count(config)
+    share = headroom_bytes(config.storage.reserve_bytes, disk_bytes) * 3 // 8 // worker_count(config)
     return min(share, 2 * journal.FULL_BYTES) // journal.STEP_BYTES * journal.STEP_BYTES
 
 
 @contextlib.contextmanager
-def _locked(data_dir: str, flags: int = 0) -> Iterator[int]:
+def _open_locked(data_dir: str, flags: int = 0) -> Iterator[int]:
     fd = os.open(f"{data_dir}/{NAME}", os.O_RDWR | os.O_NOFOLLOW | flags, 0o644)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX)
@@ -70,14 +70,14 @@ def _locked(data_dir: str, flags: int = 0) -> Iterator[int]:
         os.close(fd)
 
 
-def fill(data_dir: str, config: Config) -> None:
+def refill_reserve(data_dir: str, config: Config) -> None:
     """Bring the file nearer to its full size, if the disk has room. After an error the next call tries again."""
-    with contextlib.suppress(OSError), _locked(data_dir, os.O_CREAT) as fd:
+    with contextlib.suppress(OSError), _open_locked(data_dir, os.O_CREAT) as fd:
         files = Files()
-        free, disk_bytes = files.space(data_dir)
-        half = headroom(config.storage.reserve_bytes, disk_bytes) // 2
+        free, disk_bytes = files.free_and_total_bytes(data_dir)
+        half = headroom_bytes(config.storage.reserve_bytes, disk_bytes) // 2
         base = min(BASE + EACH * len(os.listdir(data_dir)), half) // PIECE * PIECE
-        full = min(base + worker_count(config) * for_journal(config, disk_bytes), half) // PIECE * PIECE
+        full = min(base + worker_count(config) * journal_budget_bytes(config, disk_bytes), half) // PIECE * PIECE
         status = os.fstat(fd)
         # ``cp`` makes holes of the allocated blocks. ZFS counts written blocks late, but they are no zeros.
         sparse = status.st_blocks * 512 < status.st_size // 2 and not any(os.pread(fd, HEAD, status.st_size // 2))
@@ -99,15 +99,15 @@ def fill(data_dir: str, config: Config) -> None:
 
 def _grow(fd: int, size: int, end: int) -> None:
     # Piece by piece: btrfs frees only whole extents.
-    while size < end and host.allocate(fd, size, min(PIECE, end - size)):
+    while size < end and host.allocate_blocks(fd, size, min(PIECE, end - size)):
         size += PIECE
     if size < end:
         os.pwrite(fd, os.urandom(min(end - size, FILL_MAX)), size)
 
 
-def draw(data_dir: str, needed: int = 0) -> bool:
+def release_space(data_dir: str, needed: int = 0) -> bool:
     """Free space for a write of this size. Returns False if the write would take more than half of what is left."""
-    with contextlib.suppress(OSError), _locked(data_dir) as fd:
+    with contextlib.suppress(OSError), _open_locked(data_dir) as fd:
         size = os.fstat(fd).st_size
         if 2 * needed < size:
             os.ftruncate(fd, max(size - max(needed, PIECE), 0) // PIECE * PIECE)
@@ -115,29 +115,31 @@ def draw(data_dir: str, needed: int = 0) -> bool:
     return False
 
 
-def retrying(data_dir: str | None, operation: Callable[[], T], needed: int = 0) -> T:
+def retry_on_full_disk(data_dir: str | None, operation: Callable[[], T], needed: int = 0) -> T:
     """The result of an operation that can be repeated. Each time that it finds no space, it gets a further piece."""
     for _ in range(DRAWS):
         try:
             return operation()
         except OSError as error:
-            if error.errno != errno.ENOSPC or data_dir is None or not draw(data_dir, needed):
+            if error.errno != errno.ENOSPC or data_dir is None or not release_space(data_dir, needed):
                 raise
     return operation()
 
 
-def draw_for_start(data_dir: str) -> None:
+def release_space_for_start(data_dir: str) -> None:
     """On a full disk, free space for the folders, sockets and notes that a start makes."""
     with contextlib.suppress(OSError):
         size = os.stat(f"{data_dir}/{NAME}").st_size
-        if Files().space(data_dir)[0] >= DOUBTFUL:
+        if Files().free_and_total_bytes(data_dir)[0] >= DOUBTFUL:
             return
         for _ in range(4):
-            if _has_room(data_dir) or not (draw(data_dir, min(max(size // 16, 2 * PIECE), BASE)) or draw(data_dir)):
+            if _has_free_space(data_dir) or not (
+                release_space(data_dir, min(max(size // 16, 2 * PIECE), BASE)) or release_space(data_dir)
+            ):
                 return
 
 
-def _has_room(data_dir: str) -> bool:
+def _has_free_space(data_dir: str) -> bool:
     trial = f"{data_dir}/{NAME}.trial"
     try:
         os.makedirs(trial, exist_ok=True)
@@ -151,7 +153,7 @@ def _has_room(data_dir: str) -> bool:
     return True
 
 
-def above_half(data_dir: str, files: Files) -> int:
+def bytes_above_half(data_dir: str, files: Files) -> int:
     """The file's size minus half of the base size in its header; may be negative."""
     with contextlib.suppress(OSError):
         fd = files.open(f"{data_dir}/{NAME}", os.O_RDONLY)

@@ -81,7 +81,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
         self._readers.clear()
         self._writers.clear()
 
-    def work(self) -> Work:
+    def work_metrics(self) -> Work:
         """The actor's metrics."""
         held = sum(1 for _, arguments in self.scope.held or () if frames_in(arguments))
         return Work(self.scope.worked_before_s + self.scope.worked_s, held, self.paused)
@@ -89,26 +89,26 @@ class ActorLoop(asyncio.AbstractEventLoop):
     def pause(self) -> None:
         """Let the actor do nothing until ``resume``, as SIGSTOP does with a process."""
         self.paused = not self.ended
-        self._hold()
+        self._hold_callbacks()
 
     def resume(self) -> None:
         """Let the actor go on: it gets what has come meanwhile, in order."""
         self.paused = False
-        self._release()
+        self._run_held_callbacks()
 
     def suspend(self, job_is_alive: Callable[[], bool]) -> None:
         """See ``System.suspend``. It is independent of an operator's ``pause``."""
         self.suspended, self.scope.job_is_alive = True, job_is_alive
-        self._hold()
+        self._hold_callbacks()
 
     def end_suspension(self, first: Callable[[], object]) -> None:
         """See ``System.resume``."""
         self.suspended, self.scope.job_is_alive = False, None
         if self.scope.held is not None:
             self.scope.held.appendleft((first, ()))
-        self._release()
+        self._run_held_callbacks()
 
-    def _hold(self) -> None:
+    def _hold_callbacks(self) -> None:
         if self.scope.held is None and not self.ended:
             self.scope.held = deque()
             for descriptor in self._readers:
@@ -116,7 +116,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
             for descriptor in self._writers:
                 self.process.remove_writer(descriptor)
 
-    def _release(self) -> None:
+    def _run_held_callbacks(self) -> None:
         if self.paused or self.suspended:
             return
         held, self.scope.held = self.scope.held, None
@@ -151,7 +151,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
         if context is None:
             return self.process.call_soon(self.enter, callback, *arguments)
         # Only tasks and futures give a context.
-        return self.process.call_soon(self.enter, self.scope.step, callback, *arguments, context=context)
+        return self.process.call_soon(self.enter, self.scope.run_task_step, callback, *arguments, context=context)
 
     def call_soon_threadsafe(self, callback: Any, *arguments: Any, context: Any = None) -> Handle:  # type: ignore[override]
         return self.process.call_soon_threadsafe(self.enter, callback, *arguments, context=context)
@@ -219,13 +219,13 @@ class ActorLoop(asyncio.AbstractEventLoop):
             if not done.done():
                 done.set_result(None)
 
-        def finished(task: asyncio.Task[Any]) -> None:
+        def on_task_done(task: asyncio.Task[Any]) -> None:
             # The actor may give up or end before it reads the error. asyncio would end the whole process for that.
             if not task.cancelled():
                 task.exception()
             self.enter(wake)
 
-        task.add_done_callback(finished)
+        task.add_done_callback(on_task_done)
         try:
             await done
         finally:

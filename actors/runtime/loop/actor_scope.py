@@ -50,7 +50,7 @@ class ActorScope(Scope):
         try:
             callback(*arguments)
         except BaseException as error:
-            self._caught(error)
+            self._on_exception(error)
         finally:
             self._leave(before, began)
 
@@ -66,11 +66,13 @@ class ActorScope(Scope):
         try:
             callback()
         except BaseException as error:
-            self._caught(error)
+            self._on_exception(error)
         finally:
             self._leave(before, began)
 
-    def call4(self, callback: Callable[..., object], first: Any, second: Any, third: Any, fourth: Any) -> None:
+    def call_with_four_args(
+        self, callback: Callable[..., object], first: Any, second: Any, third: Any, fourth: Any
+    ) -> None:
         if self.ended or self.held is not None:
             self.enter(callback, first, second, third, fourth)
             return
@@ -79,11 +81,11 @@ class ActorScope(Scope):
         try:
             callback(first, second, third, fourth)
         except BaseException as error:
-            self._caught(error)
+            self._on_exception(error)
         finally:
             self._leave(before, began)
 
-    def _caught(self, error: BaseException) -> None:
+    def _on_exception(self, error: BaseException) -> None:
         if isinstance(error, ActorExit):
             self._on_exit(error.status)
         else:
@@ -94,7 +96,7 @@ class ActorScope(Scope):
         running.loop = before
         self.worked_s += monotonic() - began
 
-    def step(self, callback: Callable[..., object], *arguments: Any) -> None:
+    def run_task_step(self, callback: Callable[..., object], *arguments: Any) -> None:
         """Run a step of a task, or the callback of a future, within ``enter``."""
         before = _get_running_loop()
         _set_running_loop(self._loop)

@@ -9,7 +9,7 @@ from concurrent.futures import Executor, Future
 from functools import cache, partial
 from typing import Any
 
-from ...lanes.lane import run_as
+from ...lanes.lane import run_as_actor
 
 # The maximum number of jobs that run at a time, and of those among them for which no client waits.
 THREADS, BACKGROUND = 8, 2
@@ -28,22 +28,24 @@ class DiskQueue:
         self._scheduled = False
 
     @property
-    def crowded(self) -> bool:
+    def is_congested(self) -> bool:
         """Whether a further urgent job would have to wait for several others."""
         return len(self._urgent) >= THREADS
 
-    def wait(self, loop: asyncio.AbstractEventLoop, begin: Callable[[], None], *, urgent: bool) -> None:
+    def call_when_thread_free(
+        self, loop: asyncio.AbstractEventLoop, begin: Callable[[], None], *, urgent: bool
+    ) -> None:
         """Call ``begin`` as the actor of this loop once a thread is free, and never within other code of the actor."""
-        (self._urgent if urgent else self._background).append(partial(run_as, loop, begin))
+        (self._urgent if urgent else self._background).append(partial(run_as_actor, loop, begin))
         self._schedule()
 
     def start(self, work: Callable[[], object], done: Callable[[Future[Any]], None], *, urgent: bool) -> None:
         """Take the free thread. ``done`` is called in the loop of the process, also if the actor has ended."""
         future = self._threads().submit(work)
         self._running[future] = urgent, done
-        future.add_done_callback(lambda ended: self._loop.call_soon_threadsafe(self._ended, ended))
+        future.add_done_callback(lambda ended: self._loop.call_soon_threadsafe(self._on_job_done, ended))
 
-    def _ended(self, future: Future[Any]) -> None:
+    def _on_job_done(self, future: Future[Any]) -> None:
         _, done = self._running.pop(future)
         self._schedule()
         done(future)

@@ -15,9 +15,9 @@ from concurrent.futures import Executor
 from functools import cache, partial
 from typing import Any
 
-from logeion.log.steps import Aside, Claim, Steps, T, Wait, aside
+from logeion.log.steps import Aside, Claim, Steps, T, Wait, run_in_thread
 
-from ...lanes.lane import run_as
+from ...lanes.lane import run_as_actor
 from .disk_queue import DiskQueue
 
 # How long a turn may take, plus one step. New work has a budget of the same size, so that short work ends at once.
@@ -28,7 +28,7 @@ IDLE_S, PAUSE_S = 0.0001, 0.003
 URGENT_FACTOR = 4
 # One thread may be busy with a large batch for seconds.
 THREADS = 2
-# See ``Line.keep_up``.
+# See ``Line.add_with_backpressure``.
 BEHIND_MAX = 1_000
 
 
@@ -61,45 +61,45 @@ class Pacer:
         else:
             self._urgencies.pop(line, None)
 
-    def begin(self, line: Line) -> None:
+    def run_or_enqueue(self, line: Line) -> None:
         """Let new work run at once, as far as the budget goes."""
         if self._spent >= self.turn_s:
-            self.ready(line)
+            self.mark_ready(line)
             return
         began = self._loop.time()
-        line.advance(began + self.turn_s - self._spent)
+        line.run_until(began + self.turn_s - self._spent)
         self._spent += self._loop.time() - began
         if self._spent >= self.turn_s / 2:
-            self._plan()
+            self._schedule_time_slice()
 
-    def ready(self, line: Line) -> None:
+    def mark_ready(self, line: Line) -> None:
         """This line waits for a turn."""
         self._ready.append(line)
         if self._pause is not None and not line.background:
             self._pause.cancel()
             self._pause, self._planned = None, False
-        self._plan()
+        self._schedule_time_slice()
 
-    def claim(self, claim: Claim, line: Line) -> bool:
+    def request_claim(self, claim: Claim, line: Line) -> bool:
         """Whether the claim is granted now. If not, the line gets a turn once the claim is granted."""
         waiting = self._claims.setdefault(claim.kind, deque())
         waiting.append((claim, line))
         return len(waiting) == 1
 
-    def pass_on(self) -> None:
+    def grant_next_claims(self) -> None:
         """Grant the next claim of each kind whose holder is done, has ended, or is paused."""
         for waiting in self._claims.values():
             while waiting and (waiting[0][0].over or waiting[0][1].halted):
                 waiting.popleft()
                 if waiting:
-                    self.ready(waiting[0][1])
+                    self.mark_ready(waiting[0][1])
 
-    def end(self, loop: asyncio.AbstractEventLoop) -> None:
+    def release_actor_claims(self, loop: asyncio.AbstractEventLoop) -> None:
         """The actor of this loop has ended: free the memory that it has claimed."""
         for line in [line for waiting in self._claims.values() for _, line in waiting if line.loop is loop]:
             line.close()
 
-    def _plan(self) -> None:
+    def _schedule_time_slice(self) -> None:
         if not self._planned:
             self._planned = True
             # With one ``call_soon`` the turn would come before the sockets that are ready by then.
@@ -108,21 +108,21 @@ class Pacer:
     def _run_or_pause(self, since: float) -> None:
         self._spent = 0.0
         if self._ready and self._loop.time() - since > IDLE_S and all(line.background for line in self._ready):
-            self._pause = self._loop.call_later(PAUSE_S * (1 - self.urgency), self._turn)
+            self._pause = self._loop.call_later(PAUSE_S * (1 - self.urgency), self._run_time_slice)
         else:
-            self._turn()
+            self._run_time_slice()
 
-    def _turn(self) -> None:
+    def _run_time_slice(self) -> None:
         self._pause, until = None, self._loop.time() + self.turn_s
         while self._ready:
             line = self._ready.popleft()
             extra_s = self.turn_s * (URGENT_FACTOR - 1) * self.urgency if line.background else 0.0
-            run_as(line.loop, line.advance, until + extra_s)
+            run_as_actor(line.loop, line.run_until, until + extra_s)
             if self._loop.time() >= until:
                 break
         self._planned = False
         if self._ready:
-            self._plan()
+            self._schedule_time_slice()
 
 
 class Line:
@@ -137,7 +137,7 @@ class Line:
         self._jobs: deque[Steps[None]] = deque()
 
     @property
-    def jobs(self) -> int:
+    def job_count(self) -> int:
         """How many jobs have not ended. The line's owner sets the limit."""
         return len(self._jobs)
 
@@ -150,13 +150,13 @@ class Line:
         """Do this job after the others. It may end before this call returns."""
         self._jobs.append(job)
         if len(self._jobs) == 1:
-            self._pacer.begin(self)
+            self._pacer.run_or_enqueue(self)
 
-    def call(self, call: Callable[[], None]) -> None:
+    def add_call(self, call: Callable[[], None]) -> None:
         """``add`` for a job of one step."""
-        self.add(aside(call, long=False))
+        self.add(run_in_thread(call, long=False))
 
-    def keep_up(self, job: Steps[None]) -> None:
+    def add_with_backpressure(self, job: Steps[None]) -> None:
         """``add`` for jobs that cannot be refused, and yield only None. A full line finishes its oldest job now."""
         self.add(job)
         while len(self._jobs) > BEHIND_MAX and not self.closed:
@@ -166,7 +166,7 @@ class Line:
         """The result of this job, or its exception."""
         result: asyncio.Future[T] = self.loop.create_future()
 
-        def reporting() -> Steps[None]:
+        def run_and_set_result() -> Steps[None]:
             try:
                 value = yield from job
             except Exception as error:
@@ -177,7 +177,7 @@ class Line:
                 if not result.done():
                     result.set_result(value)
 
-        self.add(reporting())
+        self.add(run_and_set_result())
         return await result
 
     def close(self) -> None:
@@ -185,15 +185,15 @@ class Line:
         self.closed = True
         self._jobs.clear()
         self._pacer.set_urgency(self, 0.0)
-        self._pacer.pass_on()
+        self._pacer.grant_next_claims()
 
-    def advance(self, until: float) -> None:
+    def run_until(self, until: float) -> None:
         """Take one step, and further steps until that time."""
         while self._jobs and not self.closed and self._step():
             if self._jobs and self.loop.time() >= until:
-                self._pacer.ready(self)
+                self._pacer.mark_ready(self)
                 break
-        self._pacer.pass_on()
+        self._pacer.grant_next_claims()
 
     def _step(self) -> bool:
         """Returns False if the next step has to wait."""
@@ -205,16 +205,16 @@ class Line:
             return True
         if isinstance(need, Aside):
             self.loop.run_in_executor(self._pacer.threads(), need.call).add_done_callback(
-                partial(self._thread_done, need)
+                partial(self._on_thread_done, need)
             )
             return False
         if isinstance(need, Wait):
-            need.begin(partial(self._pacer.ready, self))
+            need.begin(partial(self._pacer.mark_ready, self))
             return False
-        return not isinstance(need, Claim) or self._pacer.claim(need, self)
+        return not isinstance(need, Claim) or self._pacer.request_claim(need, self)
 
-    def _thread_done(self, need: Aside, future: asyncio.Future[Any]) -> None:
+    def _on_thread_done(self, need: Aside, future: asyncio.Future[Any]) -> None:
         # A closed line never looks at the error, and asyncio would end the actor for that.
         future.exception()
         need.call = future.result
-        self._pacer.ready(self)
+        self._pacer.mark_ready(self)

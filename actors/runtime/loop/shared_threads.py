@@ -31,10 +31,10 @@ class SharedThreads(Executor):
             if self._running == self._most:
                 return future
             self._running += 1
-        self._pool.submit(self._work)
+        self._pool.submit(self._run_next_call)
         return future
 
-    def _work(self) -> None:
+    def _run_next_call(self) -> None:
         """Do one call, and leave the next one to whichever thread is free: other actors have their turn between."""
         with self._changed:
             future, work = self._waiting.popleft() if self._waiting else (None, None)
@@ -47,7 +47,7 @@ class SharedThreads(Executor):
                 future.set_result(result)
         with self._changed:
             if self._waiting:
-                self._pool.submit(self._work)
+                self._pool.submit(self._run_next_call)
                 return
             self._running -= 1
             self._changed.notify_all()
@@ -59,20 +59,20 @@ class SharedThreads(Executor):
         """Wait for the calls that were submitted, or (``cancel_futures``) only for those that run."""
         with self._changed:
             if cancel_futures:
-                self._cancel()
+                self._cancel_waiting()
             while wait and self._running:
                 self._changed.wait()
 
     def abandon(self, on_idle: Callable[[], object]) -> bool:
         """Begin no further call. True if no call runs; otherwise a thread calls ``on_idle`` after the last call."""
         with self._changed:
-            self._cancel()
+            self._cancel_waiting()
             if not self._running:
                 return True
             self._on_idle = on_idle
             return False
 
-    def _cancel(self) -> None:
+    def _cancel_waiting(self) -> None:
         for future, _ in self._waiting:
             future.cancel()
         self._waiting.clear()

@@ -30,7 +30,7 @@ def new_loop() -> asyncio.AbstractEventLoop:
     loop.time = monotonic
     if type(selector).__name__ == "EpollSelector" and sys.version_info[:2] <= _NEWEST_PYTHON and not loop.get_debug():
         turns = _Turns(loop)
-        loop._run_once, loop.call_soon = turns.turn, turns.call_soon
+        loop._run_once, loop.call_soon = turns.run_once, turns.call_soon
         loop.call_at, loop.call_later = turns.call_at, turns.call_later
     made: asyncio.AbstractEventLoop = loop
     return made
@@ -57,7 +57,7 @@ class _Handle:
         return self._when
 
 
-def _run(loop: Any, callback: Callable[..., object], arguments: Any, context: Context) -> None:
+def _run_callback(loop: Any, callback: Callable[..., object], arguments: Any, context: Context) -> None:
     try:
         if arguments:
             context.run(callback, *arguments)
@@ -109,9 +109,9 @@ class _Turns:
         heappush(self._timers, (timer._when, self._number, timer))
         return timer
 
-    def turn(self) -> None:
+    def run_once(self) -> None:
         ready, loop = self._ready, self._loop
-        wait_s = 0.0 if ready or self._last or loop._stopping else self._until_timers_s()
+        wait_s = 0.0 if ready or self._last or loop._stopping else self._seconds_to_next_timer()
         for descriptor, events in self._poll(wait_s, len(self._keys)):
             if (key := self._keys.get(descriptor)) is not None:
                 reader, writer = key.data
@@ -128,15 +128,15 @@ class _Turns:
             handle = ready.popleft()
             if isinstance(handle, _Handle):
                 if not handle._cancelled:
-                    _run(loop, handle._callback, handle._args, handle._context)
+                    _run_callback(loop, handle._callback, handle._args, handle._context)
             elif not handle._cancelled:
-                _run(loop, handle._callback, handle._args, handle._context)
+                _run_callback(loop, handle._callback, handle._args, handle._context)
         # The appends of a turn bring messages, which leave in the second round.
         for _ in range(2):
             for _ in range(len(self._last)):
-                _run(loop, self._last.popleft(), None, self._context)
+                _run_callback(loop, self._last.popleft(), None, self._context)
 
-    def _until_timers_s(self) -> float:
+    def _seconds_to_next_timer(self) -> float:
         """How long no timer is due; -1 without timers."""
         timers = self._timers
         while timers and timers[0][2]._cancelled:

@@ -24,7 +24,7 @@ class Journal:
         self._retry_at = 0.0
 
     @staticmethod
-    def behind(descriptor: int) -> Journal | None:
+    def from_descriptor(descriptor: int) -> Journal | None:
         """The journal behind this descriptor; None if the descriptor leads elsewhere."""
         with contextlib.suppress(OSError):
             found = os.fstat(descriptor)
@@ -32,7 +32,7 @@ class Journal:
                 return Journal(descriptor)
         return None
 
-    def keep(self) -> None:
+    def reconnect_if_closed(self) -> None:
         """Reconnect if the journal has closed the connection, at most once in ``AGAIN_S``."""
         poll = select.poll()
         poll.register(self._descriptor, 0)

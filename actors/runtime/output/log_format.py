@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..loop.actor_loop import current_actor
 from . import quiet_start
-from .stdio import Outlet, missing_lines
+from .stdio import Outlet, format_dropped_notice
 
 if TYPE_CHECKING:
     from ...settings.sections import LogSection
@@ -26,7 +26,7 @@ def set_up_logging(section: LogSection, actor: str) -> None:
     for old in list(_root.handlers):
         _root.removeHandler(old)
     handler = _Handler(sys.stderr)
-    form = formatter(section.format, actor)
+    form = make_formatter(section.format, actor)
     handler.setFormatter(form)
     handler.addFilter(quiet_start.is_shown)
     _root.addHandler(handler)
@@ -34,7 +34,13 @@ def set_up_logging(section: LogSection, actor: str) -> None:
     if isinstance(outlet, Outlet):
         outlet.note = lambda count: form.format(
             logging.LogRecord(
-                "logeion.actors.runtime.thespian_traps", logging.WARNING, __file__, 0, missing_lines(count), None, None
+                "logeion.actors.runtime.thespian_traps",
+                logging.WARNING,
+                __file__,
+                0,
+                format_dropped_notice(count),
+                None,
+                None,
             )
         )
 
@@ -46,14 +52,14 @@ class _Handler(logging.StreamHandler):  # type: ignore[type-arg]
         pass
 
 
-def formatter(kind: str, actor: str) -> logging.Formatter:
+def make_formatter(kind: str, actor: str) -> logging.Formatter:
     """One line an event: text for people, JSON for machines."""
     if kind == "json":
         return _JsonFormatter(actor)
     return _TextFormatter(actor)
 
 
-def printable(text: str) -> str:
+def escape_unprintable(text: str) -> str:
     """Escape the characters of a peer's text that would end a line, control a terminal or truncate a C string."""
     if text.isprintable():
         return text
@@ -72,7 +78,9 @@ class _TextFormatter(logging.Formatter):
         self._actor = actor
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        return super().formatMessage(record) + printable(f"{_current_actor_name(self._actor)} {record.message}")
+        return super().formatMessage(record) + escape_unprintable(
+            f"{_current_actor_name(self._actor)} {record.message}"
+        )
 
 
 class _JsonFormatter(logging.Formatter):

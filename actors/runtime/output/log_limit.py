@@ -18,7 +18,7 @@ class LogLimit:
         self._clock = clock
         self._at: dict[tuple[str, str], float] = {}
 
-    def due(self, host: str, complaint: str) -> bool:
+    def should_log(self, host: str, complaint: str) -> bool:
         """Whether to log this complaint now; if so, it is remembered as logged."""
         which, now = (host, complaint.partition(":")[0]), self._clock()
         if which in self._at and now - self._at[which] < self.EVERY_S:

@@ -9,13 +9,13 @@ import mmap
 _flag: mmap.mmap | None = None
 
 
-def begin() -> None:
+def hide_routine_logs() -> None:
     global _flag
     _flag = mmap.mmap(-1, 1)
     _flag[0] = 1
 
 
-def end() -> None:
+def show_routine_logs() -> None:
     if _flag is not None:
         _flag[0] = 0
 

@@ -35,7 +35,7 @@ class Recent(Generic[T]):
             self._packs.append((max(at for at, _ in self._uncompressed), data))
             self._uncompressed.clear()
 
-    def since(self, first: int) -> list[T]:
+    def items_since(self, first: int) -> list[T]:
         """The items from this time on, in the order in which they were added."""
         surplus = len(self._packs) * PACKED_TOGETHER + len(self._uncompressed) - self._most
         found: list[tuple[int, T]] = []

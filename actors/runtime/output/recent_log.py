@@ -21,7 +21,7 @@ _BYTES = re.compile(r"""(?<![\w'"./-])b(?:'(?:[^'\\\n]|\\.)*'?|"(?:[^"\\\n]|\\.)
 _PACKS = msgspec.msgpack.Decoder(list[tuple[int, tuple[str, Line]]])
 
 
-def without_bytes(text: str) -> str:
+def redact_bytes(text: str) -> str:
     """The text with each literal of bytes replaced."""
     return _BYTES.sub("<bytes>", text)
 
@@ -38,7 +38,7 @@ class RecentLog(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
-            text = without_bytes(self.format(record))
+            text = redact_bytes(self.format(record))
         except (TypeError, ValueError):
             return  # a faulty log call must not end its actor
         if len(text) > TEXT_MAX:
@@ -52,12 +52,12 @@ class RecentLog(logging.Handler):
             summary = text.rpartition("\n")[2].removeprefix(f"actor ends actor={actor} error=")
             self._on_error(ErrorLogged(actor=actor, summary=summary[:SUMMARY_MAX], line=line))
 
-    def of(self, actor: str, after_us: int) -> list[Line]:
+    def lines_for_actor(self, actor: str, after_us: int) -> list[Line]:
         """The newer lines that this actor has logged, and the lines of the process that name the actor."""
         named = re.compile(rf"(?:^|[ =]){re.escape(actor)}(?:$|[\s:,])")
         assert self.lock is not None
         with self.lock:
-            lines = self._lines.since(after_us + 1)
+            lines = self._lines.items_since(after_us + 1)
         return [
             line
             for speaker, line in lines

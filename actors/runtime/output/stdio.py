@@ -19,7 +19,7 @@ import sys
 import time
 from collections.abc import Callable
 
-from logeion.host import write_now
+from logeion.host import write_nonblocking
 
 from .journald import Journal
 
@@ -38,8 +38,8 @@ class Outlet(io.RawIOBase):
         self._missing = 0
         self._torn = False
         # Makes the note about dropped lines, which goes before the next line that gets through.
-        self.note: Callable[[int], str] = missing_lines
-        self._journal = Journal.behind(descriptor)
+        self.note: Callable[[int], str] = format_dropped_notice
+        self._journal = Journal.from_descriptor(descriptor)
         os.register_at_fork(after_in_child=self._reset_after_fork)
 
     def _reset_after_fork(self) -> None:
@@ -62,12 +62,12 @@ class Outlet(io.RawIOBase):
         """Write as much as the reader takes now. Returns the full length of ``data``."""
         text = bytes(data)  # type: ignore[call-overload]
         if self._journal is not None:
-            self._journal.keep()
+            self._journal.reconnect_if_closed()
         note = b"\n" if self._torn else b""
         if self._missing:
             note += f"{self.note(self._missing)}\n".encode(errors="backslashreplace")
         whole = note + text
-        written = put(self._descriptor, whole, 0.0 if self._missing else PATIENCE_S)
+        written = write_with_timeout(self._descriptor, whole, 0.0 if self._missing else PATIENCE_S)
         if written == len(whole):
             self._missing, self._torn = 0, False
         else:
@@ -76,26 +76,26 @@ class Outlet(io.RawIOBase):
         return len(text)
 
 
-def missing_lines(count: int) -> str:
+def format_dropped_notice(count: int) -> str:
     """The note that stands in the place of dropped lines."""
     return f"{count} {'line is' if count == 1 else 'lines are'} missing here: the output could not be written"
 
 
-def put(descriptor: int, data: bytes, patience_s: float) -> int:
+def write_with_timeout(descriptor: int, data: bytes, patience_s: float) -> int:
     """Write for at most ``patience_s``, and return the number of bytes written. Never raises ``OSError``."""
     written = 0
     deadline = time.monotonic() + patience_s
     with contextlib.suppress(OSError):
         while True:
             with contextlib.suppress(BlockingIOError):
-                written += _put_now(descriptor, data[written:])
+                written += _write_nonblocking(descriptor, data[written:])
             left = deadline - time.monotonic()
             if written == len(data) or left <= 0 or not select.select([], [descriptor], [], left)[1]:
                 break
     return written
 
 
-def _put_now(descriptor: int, data: bytes) -> int:
+def _write_nonblocking(descriptor: int, data: bytes) -> int:
     """One write that does not wait. Raises ``OSError``."""
     mode = os.fstat(descriptor).st_mode
     if stat.S_ISSOCK(mode):
@@ -104,10 +104,10 @@ def _put_now(descriptor: int, data: bytes) -> int:
             return sock.send(data, socket.MSG_DONTWAIT)
     if not stat.S_ISFIFO(mode) and not os.isatty(descriptor):
         return os.write(descriptor, data)
-    return write_now(descriptor, data, PIECE)
+    return write_nonblocking(descriptor, data, PIECE)
 
 
-def install() -> None:
+def install_outlets() -> None:
     """Send standard output and standard error through outlets, in this process and in its forks.
 
     A closed descriptor 0, 1 or 2 becomes the null device. Otherwise our next file would get that number, and log lines

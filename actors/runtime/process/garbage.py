@@ -53,19 +53,19 @@ class GarbageCollector:
             gc.callbacks.append(self._on_collection)
         loop.call_later(CHECK_S, self._collect_if_due)
 
-    def _is_large(self) -> bool:
+    def _has_large_heap(self) -> bool:
         return self._serves_clients and sys.getallocatedblocks() - self._inherited > LARGE_BLOCKS
 
     def _on_collection(self, phase: str, info: dict[str, int]) -> None:
         """Keep Python from a full collection of its own while the process is large."""
         if phase == "stop" and info["generation"]:
-            large = self._large = self._is_large()
+            large = self._large = self._has_large_heap()
             gc.set_threshold(YOUNG, MIDDLE, NEVER if large else OLD)
             if large and not self._counting and not self._loop.is_closed():
                 self._counting = True
-                self._loop.call_soon_threadsafe(self._count_young)
+                self._loop.call_soon_threadsafe(self._collect_young_if_many)
 
-    def _count_young(self) -> None:
+    def _collect_young_if_many(self) -> None:
         """Python subtracts every freed object from its count of young ones.
 
         So work that frees old objects while it makes new ones starts no collection, and the next one takes long.
@@ -75,21 +75,21 @@ class GarbageCollector:
             gc.collect(1)
         self._counting = self._large
         if self._counting:
-            self._loop.call_later(COUNT_S, self._count_young)
+            self._loop.call_later(COUNT_S, self._collect_young_if_many)
 
     def _collect_if_due(self) -> None:
         now, began = self._loop.time(), time.thread_time()
         if now >= self._not_before or sys.getallocatedblocks() - self._alive > PUT_OFF_BLOCKS:
-            if self._needs_full(now):
+            if self._needs_full_collection(now):
                 gc.collect()
                 self._alive, self._needless_at = sys.getallocatedblocks(), now
             host.give_back_memory()
             self._not_before = now + (time.thread_time() - began) / TIME_SHARE
         self._loop.call_later(CHECK_S, self._collect_if_due)
 
-    def _needs_full(self, now: float) -> bool:
+    def _needs_full_collection(self, now: float) -> bool:
         grown = sys.getallocatedblocks() - self._alive
         if grown <= max(BLOCKS_MIN, GROWTH * (self._alive - self._inherited)):
             self._needless_at = now
             return False
-        return not self._is_large() or grown > PUT_OFF_BLOCKS or now > self._needless_at + PUT_OFF_S
+        return not self._has_large_heap() or grown > PUT_OFF_BLOCKS or now > self._needless_at + PUT_OFF_S

@@ -7,14 +7,14 @@ import os
 import signal
 import time
 
-from logeion.host import any_below, children, descendants
+from logeion.host import children, descendants, has_live_descendants
 
-from ..signals import send
+from ..signals import send_signal
 
 END_S = 5.0
 
 
-def reap() -> list[tuple[int, int]]:
+def reap_children() -> list[tuple[int, int]]:
     """Collect the children that have ended, orphans of the tree too: pid and exit code, -N for a signal."""
     ended = []
     with contextlib.suppress(ChildProcessError):
@@ -23,12 +23,12 @@ def reap() -> list[tuple[int, int]]:
     return ended
 
 
-def end_descendants() -> None:
+def kill_descendants() -> None:
     """SIGKILL for every process below this one, however deep, and wait for them."""
     deadline = time.monotonic() + END_S
     while True:
-        send(descendants(children(os.getpid())), signal.SIGKILL)
-        reap()
-        if not any_below() or time.monotonic() > deadline:
+        send_signal(descendants(children(os.getpid())), signal.SIGKILL)
+        reap_children()
+        if not has_live_descendants() or time.monotonic() > deadline:
             return
         time.sleep(0.002)

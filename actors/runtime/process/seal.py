@@ -88,7 +88,7 @@ class _BoundedBuffer(stream_buffer.ReceiveBuffer):  # type: ignore[misc]
         super().addMore(buf)
 
 
-def install(key: bytes, address: str) -> None:
+def install_authentication(key: bytes, address: str) -> None:
     """Seal all of Thespian in this process and those it forks; ``address`` is the one address to bind."""
     sealer = Sealer(key)
     tcp.serializer = sealer
@@ -96,13 +96,13 @@ def install(key: bytes, address: str) -> None:
     tcp.ackMsg = stream_buffer.toSendBuffer(stream_buffer.ackPacket, sealer.dumps)
     tcp.ackDataErrMsg = stream_buffer.toSendBuffer(stream_buffer.ackDataErrPacket, sealer.dumps)
 
-    def bound(
+    def init_with_bind_address(
         self: Any, af: int, socktype: int, proto: int, baseaddr: str | None, port: int, external: Any = False
     ) -> None:
         _original_init(self, af, socktype, proto, address, port, external)
         self.bindname = (address, self.bindname[1])
 
-    ip_base.IPActorAddress.__init__ = bound
+    ip_base.IPActorAddress.__init__ = init_with_bind_address
 
 
 _original_init = ip_base.IPActorAddress.__init__

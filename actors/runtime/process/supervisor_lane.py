@@ -17,11 +17,11 @@ from pathlib import Path
 
 import msgspec
 
-from logeion.host import same_user
+from logeion.host import peer_is_same_user
 
 from ...lanes.handover import bind_path
 from ...lanes.kept_lane import KeptLane
-from ...lanes.lane import Lane, dial, measure, pack, socket_path, unpack
+from ...lanes.lane import Lane, dial, pack, parse_frame_size, socket_path, unpack
 from ...lanes.stream import FrameError
 from ...messages import AnyMessage, Hello, ListActors, Message
 
@@ -70,7 +70,7 @@ class Listener:
                     log.warning("the supervisor cannot accept a connection, and tries again: %s", error)
                 self.stuck = True
                 return None
-            if same_user(connection):
+            if peer_is_same_user(connection):
                 connection.setblocking(False)
                 return connection
             log.warning("lane refused: the peer is another user")
@@ -94,21 +94,21 @@ class NodeEnd(Listener):
         return super().descriptors + ([] if self._lane is None else [self._lane.fileno()])
 
     @property
-    def unsent(self) -> bool:
+    def has_unsent_data(self) -> bool:
         """Whether ``flush`` is to be tried again in a moment."""
         return bool(self._out)
 
     def receive(self) -> list[AnyMessage]:
         """The messages that Node has sent since the last call."""
-        messages = self._read()
-        while self._accept():
-            messages += self._read()
+        messages = self._read_messages()
+        while self._accept_lane():
+            messages += self._read_messages()
         return messages
 
-    def tell(self, message: Message) -> None:
+    def send(self, message: Message) -> None:
         """Send a message to Node. Without a lane the message is lost: the next Node asks for the list of processes."""
         if self._lane is not None:
-            self._put(message)
+            self._buffer_message(message)
             self.flush()
 
     def flush(self) -> None:
@@ -124,23 +124,23 @@ class NodeEnd(Listener):
                 # Node is gone. The lane stays open until Node's last messages are read.
                 self._out.clear()
 
-    def _put(self, message: Message) -> None:
+    def _buffer_message(self, message: Message) -> None:
         for part in pack(0, message, ())[0]:
             assert isinstance(part, bytes)
             self._out += part
 
-    def _accept(self) -> bool:
+    def _accept_lane(self) -> bool:
         lane = self.accept()
         if lane is None:
             return False
         # There is only one Node, so an earlier lane belongs to a Node that is gone.
         self._close("")
         self._lane = lane
-        self._put(self._hello)
+        self._buffer_message(self._hello)
         self.flush()
         return True
 
-    def _read(self) -> list[AnyMessage]:
+    def _read_messages(self) -> list[AnyMessage]:
         while self._lane is not None:
             try:
                 data = self._lane.recv(65536)
@@ -162,7 +162,7 @@ class NodeEnd(Listener):
         messages: list[AnyMessage] = []
         while len(self._in) >= 8:
             try:
-                size = measure(memoryview(self._in))
+                size = parse_frame_size(memoryview(self._in))
                 if size > FRAME_MAX:
                     raise FrameError(f"a frame of {size} bytes")
                 if len(self._in) < size:
@@ -205,7 +205,7 @@ class Life(Listener):
         """The descriptors of the listener and of the connections."""
         return super().descriptors + [connection.fileno() for connection in self._connections]
 
-    def answer(self) -> None:
+    def echo_probes(self) -> None:
         """Echo the bytes that have come. There is one command, so only the newest connections are kept."""
         if (new := self.accept()) is not None:
             self._connections.append(new)
@@ -241,7 +241,7 @@ class SupervisorEnd:
         self._kept: KeptLane | None = None
         self._was_connected = False
 
-    def tell(self, message: Message) -> None:
+    def send(self, message: Message) -> None:
         """Send this message as soon as the lane to the Supervisor is open."""
         if self._kept is not None and self._kept.lane is not None:
             self._kept.lane.tell(message)

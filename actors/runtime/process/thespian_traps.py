@@ -1,7 +1,7 @@
 """Workarounds for Thespian, all in one place.
 
 Everything here touches a private name of thespian 4.0. When such a name changes,
-``tests/actors/runtime/test_thespian_traps.py`` fails. ``install`` runs in the command before the first ``ActorSystem``;
+``tests/actors/runtime/test_thespian_traps.py`` fails. ``install_workarounds`` runs in the command before the first ``ActorSystem``;
 forked processes inherit the changes.
 """
 
@@ -22,7 +22,7 @@ os.environ.setdefault("THESPIAN_TRANSMIT_TIMEOUT_PERIOD", "0:05")
 os.environ.setdefault("THESPIAN_MAX_PENDING_TRANSMITS", "500")
 
 
-def _import_quietly() -> None:
+def _import_without_dns() -> None:
     """Import Thespian without its look-up of this host's names, which takes seconds where no resolver answers."""
     asked = socket.gethostname, socket.getfqdn, socket.getaddrinfo
     socket.gethostname = socket.getfqdn = lambda *_: "localhost"
@@ -33,7 +33,7 @@ def _import_quietly() -> None:
         socket.gethostname, socket.getfqdn, socket.getaddrinfo = asked
 
 
-_import_quietly()
+_import_without_dns()
 
 import thespian.system.admin.adminCore as admin_core  # noqa: E402
 import thespian.system.logdirector as logdirector  # noqa: E402
@@ -86,7 +86,7 @@ def _quiet_standard_streams() -> None:
         os.close(null)
 
 
-def _enter(title: str) -> None:
+def _init_forked_process(title: str) -> None:
     """Drop the parent's signal handlers and descriptors. A forked process does this before Thespian's code runs."""
     parent = multiprocessing.parent_process()
     die_with_parent(None if parent is None else parent.pid)
@@ -99,37 +99,37 @@ def _enter(title: str) -> None:
     # Listeners and lanes of the parent would go on accepting after its end, and its locks would stay taken. The objects
     # that believe to own these descriptors are never freed: they hang on the stack that forked, which ends by
     # ``os._exit`` only.
-    host.close_inherited(_kept)
+    host.close_inherited_fds(_kept)
     _quiet_standard_streams()
-    host.set_title(title)
+    host.set_process_title(title)
 
 
 def _start_child(*arguments: Any) -> None:
     """``startChild``, in a process that ends with its parent; the actor gives itself a better title."""
-    _enter(f"logeion[{_node}] actor")
+    _init_forked_process(f"logeion[{_node}] actor")
     _original_start_child(*arguments)
     os._exit(0)
 
 
 def _start_logger(*arguments: Any) -> None:
     """``startupASLogger``, in a process that ends with its parent."""
-    _enter(f"logeion[{_node}] logger")
+    _init_forked_process(f"logeion[{_node}] logger")
     _original_start_logger(*arguments)
     os._exit(0)
 
 
 def _start_admin(*arguments: Any) -> None:
     """``startAdmin``, without the fork by which it would leave its parent: it ends with the command."""
-    _enter(f"logeion[{_node}] admin")
+    _init_forked_process(f"logeion[{_node}] admin")
     # The admin would report its start on the root logger.
     logging.getLogger().setLevel(logging.WARNING)
     fork, setsid = os.fork, os.setsid
 
-    def stay() -> int:
+    def skip_fork_once() -> int:
         os.fork, os.setsid = fork, setsid
         return 0
 
-    os.fork, os.setsid = stay, host.leave_terminal
+    os.fork, os.setsid = skip_fork_once, host.detach_from_terminal
     _original_start_admin(*arguments)
     os._exit(0)
 
@@ -164,13 +164,13 @@ def keep_open(descriptor: int) -> None:
     _kept.add(descriptor)
 
 
-def forget_system(system: Any) -> None:
+def close_system_transport(system: Any) -> None:
     """Close this process's own end of an actor system: its listener and its connections."""
     with contextlib.suppress(Exception):
         system._systemBase.transport.close()
 
 
-def install(node: int | str) -> None:
+def install_workarounds(node: int | str) -> None:
     """Install the workarounds for all Thespian processes that the command will start. ``node`` stands in titles."""
     global _node
     _node = node
@@ -193,7 +193,7 @@ def create_child(parent: Actor, kind: type, requirements: dict[str, Any]) -> tup
 
     Thespian hides a fork that failed, and returns an address all the same.
     """
-    # Python forgets a signal that a child gets right after its fork. The kernel keeps a blocked one for ``_enter``.
+    # Python forgets a signal that a child gets right after its fork. The kernel keeps a blocked one for ``_init_forked_process``.
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     try:
         address = parent.createActor(kind, targetActorRequirements=requirements)

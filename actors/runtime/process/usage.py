@@ -11,7 +11,7 @@ from ...messages import Usage
 BLOCK = 512
 
 
-def usage() -> Usage:
+def process_usage() -> Usage:
     """The metrics of this process since its start."""
     used = resource.getrusage(resource.RUSAGE_SELF)
     try:

@@ -111,7 +111,7 @@ def failures(found: dict[str, Rounds]) -> list[str]:
 
 
 def main() -> None:
-    compiled = [COMPILED] if builds.available().name == "compiled" else []
+    compiled = [COMPILED] if builds.choose_build().name == "compiled" else []
     parser = parser_for(__doc__)
     parser.set_defaults(rounds=7)
     parser.add_argument("--shapes", nargs="+", choices=SHAPES, default=list(SHAPES))
@@ -122,7 +122,7 @@ def main() -> None:
     )
     options = parser.parse_args()
     if COMPILED in options.clients and not compiled:
-        parser.error(f"--clients {COMPILED}: the build is {builds.available()}; see `make compile`")
+        parser.error(f"--clients {COMPILED}: the build is {builds.choose_build()}; see `make compile`")
     checkouts = dict.fromkeys(options.clients, ROOT)
     for tree in map(Path.resolve, options.trees):
         if not (tree / "logeion").is_dir():

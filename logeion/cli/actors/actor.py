@@ -6,10 +6,10 @@ import click
 import msgspec
 
 from logeion.cli.actors import actor_lines
-from logeion.cli.kit.common import connection_options, output_option, print_json, size_text, yes_option
-from logeion.cli.kit.steering import AnyNode, act
-from logeion.cli.kit.terminal import note, say
-from logeion.cli.kit.units import Duration, time_text
+from logeion.cli.kit.common import connection_options, format_size, output_option, print_json, yes_option
+from logeion.cli.kit.steering import AnyNode, confirm_and_execute
+from logeion.cli.kit.terminal import print_err, print_out
+from logeion.cli.kit.units import Duration, format_duration
 from logeion.cli.lifecycle.commands import move
 from logeion.console.steering import ActorDetail, Lines, Order
 
@@ -35,13 +35,13 @@ actor.add_command(move)
 @connection_options
 def show(actor: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """Show where the actor runs, its metrics and its last error."""
-    from logeion.cli.actors.tree_lines import last_error
+    from logeion.cli.actors.tree_lines import format_last_error
 
     found = AnyNode(bootstrap, timeout_s).get(PATH, ActorDetail, target=actor)
     if output == "json":
         print_json(msgspec.to_builtins(found))
         return
-    say(f"{found.id}: {found.state}" + (f", {found.cause}" if found.cause else ""))
+    print_out(f"{found.id}: {found.state}" + (f", {found.cause}" if found.cause else ""))
     facts = {
         "node": found.node,
         "parent": found.parent,
@@ -49,13 +49,13 @@ def show(actor: str, output: str, bootstrap: str, timeout_s: float) -> None:
         "epoch": found.epoch,
         "restarts": found.restarts,
         "waiting messages": found.waiting,
-        "time in handlers": time_text(found.handler_s),
-        "memory": size_text(found.memory),
-        "last error": last_error(found) or "none",
+        "time in handlers": format_duration(found.handler_s),
+        "memory": format_size(found.memory),
+        "last error": format_last_error(found) or "none",
     }
     for name, value in facts.items():
         if value is not None:
-            say(f"  {name:<17} {value}")
+            print_out(f"  {name:<17} {value}")
 
 
 @actor.command()
@@ -74,10 +74,10 @@ def log(actor: str, lines: int, follow: bool, output: str, bootstrap: str, timeo
     cluster = AnyNode(bootstrap, timeout_s)
     first = cluster.get(LOG, Lines, target=actor)
     if not first.lines:
-        note(f"{first.target} has logged nothing lately")
+        print_err(f"{first.target} has logged nothing lately")
     for line in first.lines[-lines:]:
         actor_lines.print_line(line, output)
-    for line in actor_lines.follow(cluster, LOG, actor, first) if follow else ():
+    for line in actor_lines.follow_lines(cluster, LOG, actor, first) if follow else ():
         actor_lines.print_line(line, output)
 
 
@@ -88,7 +88,7 @@ def log(actor: str, lines: int, follow: bool, output: str, bootstrap: str, timeo
 @connection_options
 def restart(actor: str, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """Let the actor finish cleanly. Its node starts it again."""
-    act(PATH, Order(verb="restart", targets=[actor]), yes, output, bootstrap, timeout_s)
+    confirm_and_execute(PATH, Order(verb="restart", targets=[actor]), yes, output, bootstrap, timeout_s)
 
 
 @actor.command()
@@ -98,7 +98,7 @@ def restart(actor: str, yes: bool, output: str, bootstrap: str, timeout_s: float
 @connection_options
 def kill(actor: str, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """End the actor at once. Its node starts it again."""
-    act(PATH, Order(verb="kill", targets=[actor]), yes, output, bootstrap, timeout_s)
+    confirm_and_execute(PATH, Order(verb="kill", targets=[actor]), yes, output, bootstrap, timeout_s)
 
 
 @actor.command()
@@ -109,7 +109,7 @@ def kill(actor: str, yes: bool, output: str, bootstrap: str, timeout_s: float) -
 @connection_options
 def pause(actor: str, seconds: float, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """Let the actor stand still. Its node does not replace it, so its clients wait."""
-    act(PATH, Order(verb="pause", targets=[actor], seconds=seconds), yes, output, bootstrap, timeout_s)
+    confirm_and_execute(PATH, Order(verb="pause", targets=[actor], seconds=seconds), yes, output, bootstrap, timeout_s)
 
 
 @actor.command()
@@ -118,4 +118,4 @@ def pause(actor: str, seconds: float, yes: bool, output: str, bootstrap: str, ti
 @connection_options
 def resume(actor: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """Let a paused actor go on."""
-    act(PATH, Order(verb="resume", targets=[actor]), True, output, bootstrap, timeout_s)
+    confirm_and_execute(PATH, Order(verb="resume", targets=[actor]), True, output, bootstrap, timeout_s)

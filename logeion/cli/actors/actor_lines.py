@@ -13,7 +13,13 @@ import msgspec
 
 from logeion.cli.kit.common import NOT_AUTHORISED, CliError
 from logeion.cli.kit.steering import AnyNode
-from logeion.cli.kit.terminal import harmless, in_line, note, say_json, writing
+from logeion.cli.kit.terminal import (
+    escape_control_chars,
+    escape_to_single_line,
+    guard_stdout,
+    print_err,
+    print_json_text,
+)
 from logeion.console.steering import Line, Lines
 
 POLL_S = 0.25
@@ -26,21 +32,28 @@ _COLOURS = {"in": "cyan", "out": "green", "warning": "yellow", "error": "red", "
 def print_line(line: Line, output: str) -> None:
     """One line for people, or one line of JSON."""
     if output == "json":
-        say_json(msgspec.json.encode(line).decode())
+        print_json_text(msgspec.json.encode(line).decode())
         return
     when = datetime.fromtimestamp(line.at_us / 1e6).isoformat(" ", "milliseconds")
     if line.kind in _ARROWS:
-        when, label, text = when[11:], f"{_ARROWS[line.kind]} {in_line(line.peer):<20}", in_line(line.text)
+        when, label, text = (
+            when[11:],
+            f"{_ARROWS[line.kind]} {escape_to_single_line(line.peer):<20}",
+            escape_to_single_line(line.text),
+        )
     else:
-        label, text = f"{in_line(line.kind).upper():<8}", harmless(line.text).replace("\n", "\n    ")
-    with writing():
+        label, text = (
+            f"{escape_to_single_line(line.kind).upper():<8}",
+            escape_control_chars(line.text).replace("\n", "\n    "),
+        )
+    with guard_stdout():
         click.echo(
             f"{click.style(when, dim=True)} {click.style(label, _COLOURS.get(line.kind))} {text}",
             color=False if "NO_COLOR" in os.environ else None,
         )
 
 
-def follow(cluster: AnyNode, path: str, name: str, first: Lines) -> Iterator[Line]:
+def follow_lines(cluster: AnyNode, path: str, name: str, first: Lines) -> Iterator[Line]:
     """The lines that come after ``first``, without end."""
     target, trouble = first.target, ""
     # Each node has its own clock.
@@ -54,11 +67,11 @@ def follow(cluster: AnyNode, path: str, name: str, first: Lines) -> Iterator[Lin
             if error.exit_code == NOT_AUTHORISED:
                 raise
             if not trouble:
-                note(f"waiting: {error.message}")
+                print_err(f"waiting: {error.message}")
             trouble = error.message
             continue
         if trouble or found.target.name != target.name:
-            note(f"following {found.target}")
+            print_err(f"following {found.target}")
         target, trouble = found.target, ""
         for line in found.lines:
             after_us[target.node] = line.at_us

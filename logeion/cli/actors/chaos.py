@@ -14,13 +14,13 @@ from logeion.cli.kit.common import (
     F,
     confirm,
     connection_options,
-    count,
+    format_count,
     output_option,
     print_json,
     yes_option,
 )
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.steering import AnyNode, act
+from logeion.cli.kit.steering import AnyNode, confirm_and_execute
 from logeion.cli.kit.units import Duration
 from logeion.console.steering import DESTROYING, Order, Verb
 
@@ -52,9 +52,11 @@ _for_option = click.option(
 )
 
 
-def _inject(verb: Verb, targets: tuple[str, ...], seconds: float = 10.0, by_s: float = 0.2, **options: Any) -> None:
+def _inject_fault(
+    verb: Verb, targets: tuple[str, ...], seconds: float = 10.0, by_s: float = 0.2, **options: Any
+) -> None:
     amounts = {name: options.pop(name) for name in ("jump_ms", "factor", "percent") if name in options}
-    act(
+    confirm_and_execute(
         PATH,
         Order(verb=verb, targets=list(targets), seconds=seconds, delay_ms=round(by_s * 1000), **amounts),
         **options,
@@ -69,7 +71,7 @@ def kill(**options: Any) -> None:
 
     Actors and processes start again at once. A node stays down for the time of --for.
     """
-    _inject("kill", **options)
+    _inject_fault("kill", **options)
 
 
 @chaos.command()
@@ -80,7 +82,7 @@ def pause(**options: Any) -> None:
 
     A node replaces a hung actor or process as soon as it notices.
     """
-    _inject("pause", **options)
+    _inject_fault("pause", **options)
 
 
 @chaos.command()
@@ -90,7 +92,7 @@ def crash(**options: Any) -> None:
 
     A whole node dies, and starts again at once.
     """
-    _inject("crash", **options)
+    _inject_fault("crash", **options)
 
 
 @chaos.command()
@@ -100,7 +102,7 @@ def disconnect(**options: Any) -> None:
 
     A node or a gateway also loses its clients' connections.
     """
-    _inject("disconnect", **options)
+    _inject_fault("disconnect", **options)
 
 
 @chaos.command()
@@ -112,7 +114,7 @@ def delay(**options: Any) -> None:
 
     For a whole node these are the messages of other nodes.
     """
-    _inject("delay", **options)
+    _inject_fault("delay", **options)
 
 
 @chaos.command()
@@ -123,16 +125,16 @@ def partition(**options: Any) -> None:
 
     The targets still reach each other, and clients reach all nodes.
     """
-    _inject("partition", **options)
+    _inject_fault("partition", **options)
 
 
-def _of_nodes(verb: Verb, text: str, *options: Callable[[Any], Any]) -> None:
+def _add_node_fault_command(verb: Verb, text: str, *options: Callable[[Any], Any]) -> None:
     """Add the command of a fault of whole nodes that lasts for a time."""
 
     @_for_option
     @_fault_options
     def command(**given: Any) -> None:
-        _inject(verb, **given)
+        _inject_fault(verb, **given)
 
     for option in options:
         command = option(command)
@@ -144,48 +146,50 @@ def _of_nodes(verb: Verb, text: str, *options: Callable[[Any], Any]) -> None:
     chaos.command(verb, help=text)(command)
 
 
-def _amount(flag: str, name: str, kind: Any, default: object, text: str) -> Callable[[Any], Any]:
+def _amount_option(flag: str, name: str, kind: Any, default: object, text: str) -> Callable[[Any], Any]:
     return click.option(flag, name, type=kind, default=default, show_default=True, help=text)
 
 
-_of_nodes("disk-full", "Let no file of these nodes grow.\n\nA leader that gets a record gives up leadership.")
-_of_nodes(
+_add_node_fault_command(
+    "disk-full", "Let no file of these nodes grow.\n\nA leader that gets a record gives up leadership."
+)
+_add_node_fault_command(
     "disk-slow",
     "Let each sync of these nodes take longer.",
-    _amount("--by", "by_s", Duration(most_s=60), "200ms", "The delay."),
+    _amount_option("--by", "by_s", Duration(most_s=60), "200ms", "The delay."),
 )
-_of_nodes("disk-read-only", "Make the partitions of these nodes read-only.")
-_of_nodes("write-error", "Let writes to the partitions of these nodes fail.")
-_of_nodes("sync-error", "Let syncs of the partitions of these nodes fail.")
-_of_nodes(
+_add_node_fault_command("disk-read-only", "Make the partitions of these nodes read-only.")
+_add_node_fault_command("write-error", "Let writes to the partitions of these nodes fail.")
+_add_node_fault_command("sync-error", "Let syncs of the partitions of these nodes fail.")
+_add_node_fault_command(
     "clock-drift",
     "Let the clocks of these nodes run fast or slow.\n\nTimers, retention and compaction keep the true time.",
-    _amount("--percent", "percent", click.FloatRange(-100, 100), 10, "How much faster."),
+    _amount_option("--percent", "percent", click.FloatRange(-100, 100), 10, "How much faster."),
 )
-_of_nodes(
+_add_node_fault_command(
     "slow-cpu",
     "Slow down the processes of these nodes.\n\nEach event loop sleeps in proportion to its work.",
-    _amount("--factor", "factor", click.FloatRange(1, 20), 5, "How many times slower."),
+    _amount_option("--factor", "factor", click.FloatRange(1, 20), 5, "How many times slower."),
 )
-_of_nodes(
+_add_node_fault_command(
     "no-files",
     "Let these nodes open no file and accept no client.\n\n"
     "A leader gives up leadership only once it needs a file. Until then, new clients cannot reach it.",
 )
-_of_nodes("one-way", "Let these nodes send to the others, but not hear them.")
-_of_nodes(
+_add_node_fault_command("one-way", "Let these nodes send to the others, but not hear them.")
+_add_node_fault_command(
     "ring",
     "Let each node reach only its neighbours in the list.\n\nOf three nodes, the first and the last are no neighbours.",
 )
-_of_nodes(
+_add_node_fault_command(
     "flap",
     "Cut these nodes off and connect them again, over and over.",
-    _amount("--every", "by_s", Duration(most_s=60), "1500ms", "The time between two changes."),
+    _amount_option("--every", "by_s", Duration(most_s=60), "1500ms", "The time between two changes."),
 )
-_of_nodes(
+_add_node_fault_command(
     "loss",
     "Lose packets between these nodes and the others.\n\nAs with TCP, a lost message arrives 200 ms late.",
-    _amount("--percent", "percent", click.FloatRange(0, 100, min_open=True), 10, "The share that is lost."),
+    _amount_option("--percent", "percent", click.FloatRange(0, 100, min_open=True), 10, "The share that is lost."),
 )
 
 
@@ -199,7 +203,7 @@ def clock_jump(jump_s: float, back: bool, **options: Any) -> None:
 
     Timers, retention and compaction keep the true time.
     """
-    _inject("clock-jump", jump_ms=round(jump_s * (-1000 if back else 1000)), **options)
+    _inject_fault("clock-jump", jump_ms=round(jump_s * (-1000 if back else 1000)), **options)
 
 
 @chaos.command()
@@ -211,7 +215,7 @@ def flip(**options: Any) -> None:
 
     Another replica must first pass a scrub, within three seconds.
     """
-    _inject("flip", **options)
+    _inject_fault("flip", **options)
 
 
 @chaos.command()
@@ -219,7 +223,7 @@ def flip(**options: Any) -> None:
 @connection_options
 def heal(**options: Any) -> None:
     """End all faults, and bring back killed and paused nodes."""
-    _inject("heal", (), yes=True, **options)
+    _inject_fault("heal", (), yes=True, **options)
 
 
 @chaos.command()
@@ -257,17 +261,19 @@ def run(file: Path, yes: bool, output: str, bootstrap: str, timeout_s: float) ->
     import msgspec
 
     from logeion.cli.scenarios.file import read_scenario
-    from logeion.cli.scenarios.play import play
+    from logeion.cli.scenarios.play import run_scenario
     from logeion.cli.scenarios.report import print_report
 
     scenario, cluster = read_scenario(file), AnyNode(bootstrap, timeout_s)
     # A cluster that allows no faults refuses here, before a topic is created.
-    cluster.order(PATH, Order(verb="heal", dry_run=True))
+    cluster.send_command(PATH, Order(verb="heal", dry_run=True))
     warning = ", destroying data of replicas" * any(step.do in DESTROYING for step in scenario.step)
     confirm(
-        f"Run {count(len(scenario.step), 'step')} against the cluster at {bootstrap}{warning}?", yes, unattended=False
+        f"Run {format_count(len(scenario.step), 'step')} against the cluster at {bootstrap}{warning}?",
+        yes,
+        unattended=False,
     )
-    report = play(scenario, bootstrap, lambda order: cluster.order(PATH, order))
+    report = run_scenario(scenario, bootstrap, lambda order: cluster.send_command(PATH, order))
     if output == "json":
         print_json(msgspec.to_builtins(report))
     else:

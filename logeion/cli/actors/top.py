@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from logeion.cli.actors.tree import jobs_of
+from logeion.cli.actors.tree import fetch_jobs
 from logeion.cli.kit.common import NOT_FOUND, CliError, connection_options
 from logeion.cli.kit.hints import cluster_options
 from logeion.cli.kit.steering import AnyNode
-from logeion.cli.kit.terminal import on_terminal
+from logeion.cli.kit.terminal import stdout_is_terminal
 from logeion.cli.kit.units import Duration
 from logeion.console.steering import Tree
 
@@ -41,7 +41,7 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
 
     cluster, shown = AnyNode(bootstrap, timeout_s), Top(cluster_options())
 
-    def fetch_attention() -> dict[str, Any] | None:
+    def fetch_findings() -> dict[str, Any] | None:
         try:
             return cluster.get("/api/attention", dict[str, Any], limit=MOST)
         except CliError as error:
@@ -49,7 +49,7 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
                 raise
             return None  # the node is of an older release
 
-    def fetch() -> screen.Picture:
+    def fetch_screen() -> screen.Picture:
         overview = cluster.get("/api/overview", dict[str, Any])
         topics = cluster.get("/api/topics", dict[str, Any], limit=PAGE)
         for skip in range(PAGE, topics["total"], PAGE):
@@ -57,21 +57,21 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
         groups = cluster.get("/api/groups", dict[str, Any], limit=MOST)
         queues = cluster.get("/api/queues", dict[str, Any], limit=MOST) if overview.get("has_queues") else None
         mirrors = cluster.get("/api/mirrors", dict[str, Any], limit=MOST) if overview.get("has_mirrors") else None
-        return shown.picture(
+        return shown.build_screen(
             overview,
             topics,
             groups,
             cluster.get("/api/tree", Tree, limit=MOST),
             queues,
-            jobs_of(cluster),
+            fetch_jobs(cluster),
             mirrors,
-            fetch_attention(),
+            fetch_findings(),
         )
 
-    if on_terminal() and not once:
-        screen.watch("logeion top", fetch, interval_s)
+    if stdout_is_terminal() and not once:
+        screen.watch("logeion top", fetch_screen, interval_s)
         return
     # A rate needs two samples.
-    fetch()
+    fetch_screen()
     time.sleep(interval_s)
-    screen.show(fetch())
+    screen.print_once(fetch_screen())

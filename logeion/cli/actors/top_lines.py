@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 import msgspec
 from rich.text import Text
 
-from logeion.cli.actors.tree_lines import fault_lines, state_cell, trouble
-from logeion.cli.kit.common import count, size_text
-from logeion.cli.kit.findings import attention_lines
-from logeion.cli.kit.screen import Picture, cell, columns
+from logeion.cli.actors.tree_lines import fault_lines, format_actor_problems, state_cell
+from logeion.cli.kit.common import format_count, format_size
+from logeion.cli.kit.findings import format_findings
+from logeion.cli.kit.screen import Picture, align_columns, text_cell
 from logeion.console.attention import Finding
 from logeion.console.jobs import Figures, Job
 from logeion.console.progress import format_age, format_state
@@ -43,11 +43,11 @@ class Series:
             for (at, old), (then, new) in pairwise(self.samples)
         ]
 
-    def rate(self) -> int | None:
+    def latest_rate(self) -> int | None:
         """The newest rate."""
         return next(reversed(self.rates()), None)
 
-    def within(self, span_ms: int) -> list[int | None]:
+    def recent_values(self, span_ms: int) -> list[int | None]:
         """The values that cover the last ``span_ms``; none if the series is younger."""
         old = [number for number, (at, _) in enumerate(self.samples) if at <= self.samples[-1][0] - span_ms]
         return [value for _, value in self.samples][old[-1] :] if old else []
@@ -72,7 +72,7 @@ class Top:
         self._series: dict[tuple[str, object], Series] = {}
         self._before = self._series
 
-    def picture(
+    def build_screen(
         self,
         overview: Answer,
         topics: Answer,
@@ -87,111 +87,129 @@ class Top:
         self._before, self._series = self._series, {}
         trees = {node.node: node for node in tree.nodes}
         nodes = [
-            self._node(row, overview["at_ms"], trees[row["node"]]) for row in overview["nodes"] if row["node"] in trees
+            self._node_row(row, overview["at_ms"], trees[row["node"]])
+            for row in overview["nodes"]
+            if row["node"] in trees
         ]
         heads = ("NODE", "STATE", ">LEADS", ">CLIENTS", ">RECORDS/S", ">IN/S", ">OUT/S", ">MEMORY", ">RESTARTS")
-        findings = list(examine_cluster(overview))
+        findings = list(find_cluster_problems(overview))
         total = len(findings) + (attention["total"] if attention else 0)
         findings += msgspec.convert(attention["rows"], list[Finding]) if attention else ()
         lines = [
-            _headline(overview, groups["total"], total > 0),
+            _format_headline(overview, groups["total"], total > 0),
             *fault_lines(tree.faults),
             Text(),
-            *columns(heads, nodes),
+            *align_columns(heads, nodes),
         ]
-        lagging = [self._group(row, groups["at_ms"]) for row in groups["rows"]]
+        lagging = [self._group_row(row, groups["at_ms"]) for row in groups["rows"]]
         sections = [
-            self._topics(topics),
+            self._topics_section(topics),
             Section(("GROUP", ">MEMBERS", ">LAG", ">AGE", "STATE", ""), lagging, groups["total"]),
-            *([self._queues(queues)] if queues else []),
-            *([self._mirrors(mirrors)] if mirrors else []),
-            _jobs(jobs),
-            _actors(tree),
+            *([self._queues_section(queues)] if queues else []),
+            *([self._mirrors_section(mirrors)] if mirrors else []),
+            _jobs_section(jobs),
+            _unhealthy_actors_section(tree),
         ]
 
         def draw(width: int, height: int) -> list[Text]:
-            first = attention_lines(findings, total, self._options, width, height // 2)
-            return _fitted(first + lines, [section for section in sections if section.rows], width, height)
+            first = format_findings(findings, total, self._options, width, height // 2)
+            return _fit_sections_to_screen(
+                first + lines, [section for section in sections if section.rows], width, height
+            )
 
         return draw
 
-    def _noted(self, name: object, row: Answer, figure: str, at_ms: int) -> Series:
+    def _record_sample(self, name: object, row: Answer, figure: str, at_ms: int) -> Series:
         series = self._series[figure, name] = self._before.get((figure, name)) or Series()
         if not series.samples or series.samples[-1][0] != at_ms:
             series.samples.append((at_ms, row[figure]))
         return series
 
-    def _node(self, row: Answer, at_ms: int, tree: NodeTree) -> list[Text]:
+    def _node_row(self, row: Answer, at_ms: int, tree: NodeTree) -> list[Text]:
         records, *traffic = (
-            self._noted(row["node"], row, key, at_ms).rate() for key in ("records_in", "bytes_in", "bytes_out")
+            self._record_sample(row["node"], row, key, at_ms).latest_rate()
+            for key in ("records_in", "bytes_in", "bytes_out")
         )
-        numbers = map(_number, (row["leads"], row["connections"], records))
-        sizes = (cell(size_text(figure) or "-") for figure in (*traffic, tree.memory))
+        numbers = map(_number_cell, (row["leads"], row["connections"], records))
+        sizes = (text_cell(format_size(figure) or "-") for figure in (*traffic, tree.memory))
         return [
-            cell(row["node"]),
+            text_cell(row["node"]),
             state_cell(tree.state),
             *numbers,
             *sizes,
-            _number(None if tree.error else tree.restarts),
+            _number_cell(None if tree.error else tree.restarts),
         ]
 
-    def _topics(self, topics: Answer) -> Section:
-        found = [(row, self._noted(row["name"], row, "written", topics["at_ms"])) for row in topics["rows"]]
-        found.sort(key=lambda row: (row[0]["problem"] != "offline", row[0]["internal"], -(row[1].rate() or 0)))
+    def _topics_section(self, topics: Answer) -> Section:
+        found = [(row, self._record_sample(row["name"], row, "written", topics["at_ms"])) for row in topics["rows"]]
+        found.sort(key=lambda row: (row[0]["problem"] != "offline", row[0]["internal"], -(row[1].latest_rate() or 0)))
         rows = [
             [
-                cell(row["name"]),
-                cell(size_text(row["size"]) or "-"),
-                _number(series.rate()),
-                _chart(series.rates()),
-                cell(row["problem"].replace("_", "-"), "red"),
+                text_cell(row["name"]),
+                text_cell(format_size(row["size"]) or "-"),
+                _number_cell(series.latest_rate()),
+                _sparkline(series.rates()),
+                text_cell(row["problem"].replace("_", "-"), "red"),
             ]
             for row, series in found[:ROWS_MAX]
         ]
         return Section(("TOPIC", ">SIZE", ">RECORDS/S", "", ""), rows, len(found))
 
-    def _group(self, row: Answer, at_ms: int) -> list[Text]:
-        lag, state, age_ms = self._noted(row["name"], row, "lag", at_ms), row.get("progress", ""), row.get("lag_ms")
+    def _group_row(self, row: Answer, at_ms: int) -> list[Text]:
+        lag, state, age_ms = (
+            self._record_sample(row["name"], row, "lag", at_ms),
+            row.get("progress", ""),
+            row.get("lag_ms"),
+        )
         standstill_ms = row.get("standstill_ms", 0)
-        remark = cell(format_state(state, standstill_ms), "bold red" if standstill_ms else _STYLES.get(state, ""))
+        remark = text_cell(format_state(state, standstill_ms), "bold red" if standstill_ms else _STYLES.get(state, ""))
         if deleted := row.get("deleted_unread"):
-            remark += cell(f", {deleted:,} deleted unread", "red")
+            remark += text_cell(f", {deleted:,} deleted unread", "red")
         return [
-            cell(row["name"]),
-            _number(row["members"]),
-            _number(row["lag"]),
-            cell(format_age(age_ms)) if age_ms else cell("-", "dim"),
+            text_cell(row["name"]),
+            _number_cell(row["members"]),
+            _number_cell(row["lag"]),
+            text_cell(format_age(age_ms)) if age_ms else text_cell("-", "dim"),
             remark,
-            _chart([sample for _, sample in lag.samples]),
+            _sparkline([sample for _, sample in lag.samples]),
         ]
 
-    def _queues(self, queues: Answer) -> Section:
+    def _queues_section(self, queues: Answer) -> Section:
         rows = []
         for row in queues["rows"]:
-            waiting, held = (self._noted(row["name"], row, key, queues["at_ms"]) for key in ("waiting", "archiving"))
-            remark = cell("no workers" if (row["waiting"] or row["delayed"]) and not row["members"] else "", "yellow")
-            if (letters := held.within(HELD_MS)) and all(letters):
-                remark = cell("dead letters held", "bold red")
-            numbers = (_number(row[key]) for key in ("members", "waiting", "locked", "delayed", "dead"))
-            rows.append([cell(row["name"]), *numbers, _chart([sample for _, sample in waiting.samples]), remark])
+            waiting, held = (
+                self._record_sample(row["name"], row, key, queues["at_ms"]) for key in ("waiting", "archiving")
+            )
+            remark = text_cell(
+                "no workers" if (row["waiting"] or row["delayed"]) and not row["members"] else "", "yellow"
+            )
+            if (letters := held.recent_values(HELD_MS)) and all(letters):
+                remark = text_cell("dead letters held", "bold red")
+            numbers = (_number_cell(row[key]) for key in ("members", "waiting", "locked", "delayed", "dead"))
+            rows.append(
+                [text_cell(row["name"]), *numbers, _sparkline([sample for _, sample in waiting.samples]), remark]
+            )
         return Section(("QUEUE", ">WORKERS", ">WAITING", ">LOCKED", ">DELAYED", ">DEAD", "", ""), rows, queues["total"])
 
-    def _mirrors(self, mirrors: Answer) -> Section:
+    def _mirrors_section(self, mirrors: Answer) -> Section:
         rows = []
         for row in sorted(mirrors["rows"], key=lambda row: (not row["states"]["stopped"], not row["problem"])):
             if row["state"] == PROMOTED:
                 continue
-            lag, states = self._noted(("mirror", row["name"]), row, "lag", mirrors["at_ms"]), row["states"]
-            remark = cell("paused" if row["state"] == PAUSED else "", "yellow")
+            lag, states = self._record_sample(("mirror", row["name"]), row, "lag", mirrors["at_ms"]), row["states"]
+            remark = text_cell("paused" if row["state"] == PAUSED else "", "yellow")
             if row["problem"]:
                 stopped = f"{states['stopped']} stopped; " if states["stopped"] else ""
-                remark = cell(stopped + row["problem"], "red")
-            copying, chart = cell(f"{states[COPYING]}/{row['partitions']}"), _chart([value for _, value in lag.samples])
-            rows.append([cell(row["name"]), copying, _number(row["lag"]), chart, remark])
+                remark = text_cell(stopped + row["problem"], "red")
+            copying, chart = (
+                text_cell(f"{states[COPYING]}/{row['partitions']}"),
+                _sparkline([value for _, value in lag.samples]),
+            )
+            rows.append([text_cell(row["name"]), copying, _number_cell(row["lag"]), chart, remark])
         return Section(("MIRROR", ">COPYING", ">LAG", "", ""), rows, len(rows))
 
 
-def examine_cluster(overview: Answer) -> Iterator[Finding]:
+def find_cluster_problems(overview: Answer) -> Iterator[Finding]:
     """The problems of nodes and partitions."""
     health = ["cluster", "health"]
     for node in overview["nodes"]:
@@ -200,12 +218,12 @@ def examine_cluster(overview: Answer) -> Iterator[Finding]:
             yield Finding("disk_full", "error", "", title, detail, health)
     if not overview["healthy"]:
         facts = [f"Node {node['node']} is {node['state']}." for node in overview["nodes"] if node["state"] != "running"]
-        if partitions := _count_troubled(overview):
+        if partitions := _format_unhealthy_counts(overview):
             facts.append(f"Partitions: {', '.join(partitions)}.")
         yield Finding("cluster", "error", "", "The cluster is unhealthy", " ".join(facts), health)
 
 
-def _count_troubled(overview: Answer) -> list[str]:
+def _format_unhealthy_counts(overview: Answer) -> list[str]:
     return [
         f"{total} {name.replace('_', '-')}"
         for name in ("offline", "stalled", "under_replicated")
@@ -213,28 +231,29 @@ def _count_troubled(overview: Answer) -> list[str]:
     ]
 
 
-def _headline(overview: Answer, groups: int, has_findings: bool) -> Text:
-    facts = _count_troubled(overview)
+def _format_headline(overview: Answer, groups: int, has_findings: bool) -> Text:
+    facts = _format_unhealthy_counts(overview)
     controller = "no controller" if overview["controller"] is None else f"controller {overview['controller']}"
-    partitions = count(overview["partitions"], "partition") + (f" ({', '.join(facts)})" if facts else "")
+    partitions = format_count(overview["partitions"], "partition") + (f" ({', '.join(facts)})" if facts else "")
     health = ("healthy", "bold green") if overview["healthy"] else ("unhealthy", "bold red")
     if has_findings and overview["healthy"]:
         health = ("nodes healthy", "bold")
     tiering = "tiered storage fails, " if overview.get("tiering") else ""
     return Text.assemble(
-        health, f": {tiering}{count(overview['topics'], 'topic')}, {partitions}, {count(groups, 'group')}, {controller}"
+        health,
+        f": {tiering}{format_count(overview['topics'], 'topic')}, {partitions}, {format_count(groups, 'group')}, {controller}",
     )
 
 
-def _jobs(jobs: Sequence[Job]) -> Section:
+def _jobs_section(jobs: Sequence[Job]) -> Section:
     rows = [
         [
-            cell(job.name),
-            cell(f"{job.running}/{job.wanted}"),
-            _number(job.restarts),
-            *map(_number, _main_figures(job.figures)),
+            text_cell(job.name),
+            text_cell(f"{job.running}/{job.wanted}"),
+            _number_cell(job.restarts),
+            *map(_number_cell, _main_job_metrics(job.figures)),
             state_cell(job.state),
-            cell(job.problem, "red"),
+            text_cell(job.problem, "red"),
         ]
         for job in jobs
     ]
@@ -242,40 +261,40 @@ def _jobs(jobs: Sequence[Job]) -> Section:
     return Section(heads, rows, len(rows))
 
 
-def _main_figures(figures: Figures | None) -> Sequence[int | None]:
+def _main_job_metrics(figures: Figures | None) -> Sequence[int | None]:
     if figures is None:
         return [None] * 4
     return math.ceil(figures.in_per_s), math.ceil(figures.out_per_s), figures.lag, figures.failed
 
 
-def _actors(tree: Tree) -> Section:
+def _unhealthy_actors_section(tree: Tree) -> Section:
     found = sorted(
-        (actor for node in tree.nodes for actor in node.actors if actor.troubled), key=lambda actor: -actor.restarts
+        (actor for node in tree.nodes for actor in node.actors if actor.has_problems), key=lambda actor: -actor.restarts
     )
     rows = [
         [
-            cell(actor.id),
-            cell(actor.node),
-            _number(actor.restarts),
+            text_cell(actor.id),
+            text_cell(actor.node),
+            _number_cell(actor.restarts),
             state_cell(actor.state),
-            cell(trouble(actor), "red"),
+            text_cell(format_actor_problems(actor), "red"),
         ]
         for actor in found
     ]
     return Section(("ACTOR", ">NODE", ">RESTARTS", "STATE", "LAST ERROR"), rows, len(rows))
 
 
-def _number(value: int | None) -> Text:
-    return cell("-" if value is None else f"{value:,}", "" if value else "dim")
+def _number_cell(value: int | None) -> Text:
+    return text_cell("-" if value is None else f"{value:,}", "" if value else "dim")
 
 
-def _chart(values: Sequence[int | None]) -> Text:
+def _sparkline(values: Sequence[int | None]) -> Text:
     most = max((value or 0 for value in values[-CHART:]), default=0) or 1
     bars = (" " if value is None else BARS[math.ceil(value / most * (len(BARS) - 1))] for value in values[-CHART:])
     return Text("".join(bars).ljust(CHART), "cyan")
 
 
-def _fitted(first: list[Text], sections: list[Section], width: int, height: int) -> list[Text]:
+def _fit_sections_to_screen(first: list[Text], sections: list[Section], width: int, height: int) -> list[Text]:
     """Short sections are whole, and the others share the lines that are left."""
     room = height - len(first) - 2 * len(sections)
     most = max(
@@ -285,5 +304,5 @@ def _fitted(first: list[Text], sections: list[Section], width: int, height: int)
     for (head, *others), rows, total in sections:
         shown = rows[:most]
         title = head if len(shown) == total else f"{head} ({len(shown)} of {total})"
-        lines += [Text(), *columns((title.ljust(22), *others), shown, max(24, width // 3))]
+        lines += [Text(), *align_columns((title.ljust(22), *others), shown, max(24, width // 3))]
     return lines

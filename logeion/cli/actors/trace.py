@@ -6,10 +6,10 @@ from itertools import islice
 
 import click
 
-from logeion.cli.actors.actor_lines import follow, print_line
+from logeion.cli.actors.actor_lines import follow_lines, print_line
 from logeion.cli.kit.common import connection_options, output_option
 from logeion.cli.kit.steering import AnyNode
-from logeion.cli.kit.terminal import note
+from logeion.cli.kit.terminal import print_err
 from logeion.console.steering import Lines
 
 PATH = "/api/actor/trace"
@@ -30,7 +30,7 @@ def trace(actor: str, lines: int | None, match: str, output: str, bootstrap: str
     """
     cluster = AnyNode(bootstrap, timeout_s)
     first = cluster.get(PATH, Lines, target=actor)
-    note(f"tracing {first.target}; Ctrl-C ends")
-    traced = follow(cluster, PATH, actor, first)
+    print_err(f"tracing {first.target}; Ctrl-C ends")
+    traced = follow_lines(cluster, PATH, actor, first)
     for line in islice((line for line in traced if match in f"{line.peer} {line.text}" or line.kind == "note"), lines):
         print_line(line, output)

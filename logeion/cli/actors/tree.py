@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from logeion.cli.kit.common import NOT_FOUND, CliError, connection_options, output_option, print_json
 from logeion.cli.kit.steering import AnyNode
-from logeion.cli.kit.terminal import on_terminal
+from logeion.cli.kit.terminal import stdout_is_terminal
 from logeion.console.jobs import Job, Jobs
 from logeion.console.steering import ACTORS_MAX, NodeTree, Tree
 
@@ -38,35 +38,35 @@ def tree(
     from logeion.cli.kit import screen
 
     cluster = AnyNode(bootstrap, timeout_s)
-    limit = ACTORS_MAX if everything or output == "json" or not on_terminal() else SHOWN
+    limit = ACTORS_MAX if everything or output == "json" or not stdout_is_terminal() else SHOWN
 
-    def fetch() -> tuple[Tree, list[Job]]:
+    def fetch_tree_and_jobs() -> tuple[Tree, list[Job]]:
         found = cluster.get("/api/tree", Tree, match=match, limit=limit)
-        nodes = [_narrowed(node, match, problems) for node in found.nodes]
-        jobs = [job for job in jobs_of(cluster, match) if job.problem or job.restarts or not problems]
+        nodes = [_filter_actors(node, match, problems) for node in found.nodes]
+        jobs = [job for job in fetch_jobs(cluster, match) if job.problem or job.restarts or not problems]
         if not (watch or problems or jobs or any(node.actors or node.error for node in nodes)):
             raise CliError(f"no actor has {match!r} in its id", "`logeion tree` shows all actors", NOT_FOUND)
         return replace(found, nodes=nodes), jobs
 
-    def as_json() -> None:
-        found, jobs = fetch()
+    def print_tree_json() -> None:
+        found, jobs = fetch_tree_and_jobs()
         print_json(msgspec.to_builtins(found) | {"jobs": msgspec.to_builtins(jobs)})
 
-    def picture() -> screen.Picture:
-        found, jobs = fetch()
+    def fetch_screen() -> screen.Picture:
+        found, jobs = fetch_tree_and_jobs()
         return partial(tree_lines, found, jobs=jobs)
 
     if output == "json" and watch:
-        screen.repeat(as_json, WATCH_S)
+        screen.repeat(print_tree_json, WATCH_S)
     elif output == "json":
-        as_json()
+        print_tree_json()
     elif watch:
-        screen.watch(f"tree {match}", picture, WATCH_S)
+        screen.watch(f"tree {match}", fetch_screen, WATCH_S)
     else:
-        screen.show(picture())
+        screen.print_once(fetch_screen())
 
 
-def jobs_of(cluster: AnyNode, match: str = "") -> list[Job]:
+def fetch_jobs(cluster: AnyNode, match: str = "") -> list[Job]:
     """The programs that have reported lately. A node of an earlier release knows of none."""
     try:
         found = cluster.get("/api/jobs", Jobs, match=match, limit=JOBS_MAX).rows
@@ -77,9 +77,9 @@ def jobs_of(cluster: AnyNode, match: str = "") -> list[Job]:
     return [job for job in found if job.runners or job.problem]
 
 
-def _narrowed(node: NodeTree, match: str, problems: bool) -> NodeTree:
+def _filter_actors(node: NodeTree, match: str, problems: bool) -> NodeTree:
     """The wanted actors, and their parents."""
-    wanted = [actor for actor in node.actors if match in actor.id and (actor.troubled or not problems)]
+    wanted = [actor for actor in node.actors if match in actor.id and (actor.has_problems or not problems)]
     kept = {name for actor in wanted for name in (actor.id, actor.parent)}
     omitted = node.omitted if len(wanted) >= SHOWN else 0
     return replace(node, actors=[actor for actor in node.actors if actor.id in kept], omitted=omitted)

@@ -13,15 +13,15 @@ from logeion.cli.kit.common import (
     F,
     confirm,
     connection_options,
-    count,
+    format_count,
     output_option,
     print_json,
     print_table,
     run_admin,
     yes_option,
 )
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import note
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_err
 
 if TYPE_CHECKING:
     from logeion.client.acls import Acl
@@ -52,7 +52,7 @@ def acl() -> None:
 
 
 def _acl_options(command: F) -> F:
-    """The options that describe ACLs; ``_resources`` reads those that name resources."""
+    """The options that describe ACLs; ``_resources_from_options`` reads those that name resources."""
     for option in (
         connection_options,
         output_option,
@@ -70,18 +70,18 @@ def _acl_options(command: F) -> F:
     return command
 
 
-def _operations(context: click.Context, parameter: click.Parameter, text: str | None) -> list[str]:
+def _parse_operations(context: click.Context, parameter: click.Parameter, text: str | None) -> list[str]:
     choice = click.Choice(_CHOICES, case_sensitive=False)
     words = [] if text is None else text.replace("_", "-").split(",")
     return [choice.convert(word, parameter, context) for word in words]
 
 
-def _resources(options: dict[str, Any]) -> list[tuple[str, str]]:
+def _resources_from_options(options: dict[str, Any]) -> list[tuple[str, str]]:
     named = [(kind, name) for kind in OPERATIONS if kind != "cluster" for name in options[kind.replace("-", "_")]]
     return [*named, ("cluster", "kafka-cluster")] if options["cluster"] else named
 
 
-def _print(acls: Sequence[Acl], output: str) -> None:
+def _print_acls(acls: Sequence[Acl], output: str) -> None:
     import msgspec
 
     if output == "json":
@@ -95,11 +95,11 @@ def _print(acls: Sequence[Acl], output: str) -> None:
     print_table(["principal", "permission", "operation", "resource", "name", "pattern", "host"], rows)
 
 
-def _wanted(operations: list[str], options: dict[str, Any]) -> list[tuple[str, str, str]]:
+def _operation_resource_pairs(operations: list[str], options: dict[str, Any]) -> list[tuple[str, str, str]]:
     """Each operation with each resource that has it. Raises a usage error for an ACL that could never apply."""
     from logeion.client.acls import matches_no_topic
 
-    resources = _resources(options)
+    resources = _resources_from_options(options)
     if not resources:
         raise click.UsageError("name a resource: --topic, --group, --transactional-id or --cluster")
     found = [
@@ -114,29 +114,29 @@ def _wanted(operations: list[str], options: dict[str, Any]) -> list[tuple[str, s
     return found
 
 
-def _create(user: str, operations: list[str], options: dict[str, Any], *, deny: bool) -> None:
+def _create_and_print_acls(user: str, operations: list[str], options: dict[str, Any], *, deny: bool) -> None:
     from logeion.client.acls import matches_no_host
 
-    wanted, host = _wanted(operations, options), "*" if options["host"] is None else options["host"]
+    wanted, host = _operation_resource_pairs(operations, options), "*" if options["host"] is None else options["host"]
     if matches_no_host(host):
         raise click.UsageError(f"--host {host!r}: write an IP address or a network, not a name")
 
-    async def work(admin: Admin) -> list[Acl]:
+    async def send_create_acls(admin: Admin) -> list[Acl]:
         from logeion.client.acls import Acl, guess_principal
         from logeion.client.admin.access import create_acls
 
         principal = guess_principal(user)
         acls = [Acl(principal, *acl, options["prefixed"] and acl[1] != "cluster", deny, host) for acl in wanted]
         for warning in await create_acls(admin, acls):
-            note(f"warning: {warning}")
+            print_err(f"warning: {warning}")
         return acls
 
-    _print(run_admin(options["bootstrap"], options["timeout_s"], work), options["output"])
+    _print_acls(run_admin(options["bootstrap"], options["timeout_s"], send_create_acls), options["output"])
 
 
 @acl.command(epilog=f"Operations: {', '.join(_CHOICES)}.")
 @click.argument("user")
-@click.argument("operations", callback=_operations)
+@click.argument("operations", callback=_parse_operations)
 @_acl_options
 def allow(user: str, operations: list[str], **options: Any) -> None:
     """Allow USER (or *) the OPERATIONS, separated by commas.
@@ -145,24 +145,24 @@ def allow(user: str, operations: list[str], **options: Any) -> None:
     A producer:  logeion acl allow shop write --topic orders
     A consumer:  logeion acl allow billing read --topic orders --group billing
     """
-    _create(user, operations, options, deny=False)
+    _create_and_print_acls(user, operations, options, deny=False)
 
 
 @acl.command(epilog=allow.epilog)
 @click.argument("user")
-@click.argument("operations", callback=_operations)
+@click.argument("operations", callback=_parse_operations)
 @_acl_options
 def deny(user: str, operations: list[str], **options: Any) -> None:
     """Deny USER (or *) the OPERATIONS, whatever other ACLs allow. No ACL restricts a super user."""
-    _create(user, operations, options, deny=True)
+    _create_and_print_acls(user, operations, options, deny=True)
 
 
-def _select(
+def _find_matching_acls(
     user: str | None, operations: list[str], pattern: Literal["literal", "match"], options: dict[str, Any]
 ) -> list[Acl]:
-    async def work(admin: Admin) -> list[Acl]:
+    async def fetch_acls(admin: Admin) -> list[Acl]:
         found: set[Acl] = set()
-        resources: Sequence[tuple[str | None, str | None]] = _resources(options)
+        resources: Sequence[tuple[str | None, str | None]] = _resources_from_options(options)
         for kind, name in resources or [(None, None)]:
             found.update(
                 await admin.acls(
@@ -176,14 +176,14 @@ def _select(
             )
         return sorted(acl for acl in found if not operations or acl.operation.replace("_", "-") in operations)
 
-    return run_admin(options["bootstrap"], options["timeout_s"], work)
+    return run_admin(options["bootstrap"], options["timeout_s"], fetch_acls)
 
 
-def _selection(command: F) -> F:
+def _acl_filter_options(command: F) -> F:
     for option in (
         _acl_options,
         click.option("--only", type=click.Choice(["allow", "deny"]), help="Only the ACLs that allow, or that deny."),
-        click.argument("operations", required=False, callback=_operations),
+        click.argument("operations", required=False, callback=_parse_operations),
         click.argument("user", required=False),
     ):
         command = option(command)
@@ -191,23 +191,23 @@ def _selection(command: F) -> F:
 
 
 @acl.command()
-@_selection
+@_acl_filter_options
 def ls(user: str | None, operations: list[str], **options: Any) -> None:
     """List the ACLs. For a named resource, the ACLs of its prefixes and of * are listed too."""
-    _print(_select(user, operations, "match", options), options["output"])
+    _print_acls(_find_matching_acls(user, operations, "match", options), options["output"])
 
 
 @acl.command()
-@_selection
+@_acl_filter_options
 @yes_option
 def delete(user: str | None, operations: list[str], yes: bool, **options: Any) -> None:
     """Delete the ACLs of a USER, of the named resources, or of both."""
-    if user is None and not _resources(options):
+    if user is None and not _resources_from_options(options):
         raise click.UsageError("name a user or a resource")
-    found = _select(user, operations, "literal", options)
+    found = _find_matching_acls(user, operations, "literal", options)
     if not found:
-        raise CliError("there is no such ACL", f"`{again('acl ls')}` lists the ACLs", NOT_FOUND)
-    _print(found, options["output"])
-    confirm(f"Delete {count(len(found), 'ACL')}?", yes, unattended=True)
+        raise CliError("there is no such ACL", f"`{format_cli_command('acl ls')}` lists the ACLs", NOT_FOUND)
+    _print_acls(found, options["output"])
+    confirm(f"Delete {format_count(len(found), 'ACL')}?", yes, unattended=True)
     deleted = run_admin(options["bootstrap"], options["timeout_s"], lambda admin: admin.delete_acls(found))
-    note(f"deleted {count(len(deleted), 'ACL')}")
+    print_err(f"deleted {format_count(len(deleted), 'ACL')}")

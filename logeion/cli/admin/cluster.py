@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from logeion.cli.admin.cluster_config import config
-from logeion.cli.admin.reassign import reassign, tell
-from logeion.cli.admin.transaction import hanging_object, older_than_option
+from logeion.cli.admin.reassign import print_partition_results, reassign
+from logeion.cli.admin.transaction import hanging_transaction_to_dict, older_than_option
 from logeion.cli.kit.common import (
     NO_CONNECTION,
     TIMEOUT,
@@ -17,15 +17,15 @@ from logeion.cli.kit.common import (
     CliError,
     confirm,
     connection_options,
-    count,
+    format_count,
     output_option,
     print_json,
     print_table,
     run_client,
     yes_option,
 )
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import note, person_at_stderr, say
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_err, print_out, stderr_is_terminal
 from logeion.cli.lifecycle.commands import OF_CLUSTER
 
 if TYPE_CHECKING:
@@ -75,24 +75,24 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
     A leader is stalled if it does not respond for 5 s, if its disk is full, or if an fsync has run for 10 s. Other
     faults of a disk show only after a write has failed.
     """
-    found = _healthy_within(wait_s, older_than_s, bootstrap, timeout_s)
+    found = _wait_until_healthy(wait_s, older_than_s, bootstrap, timeout_s)
     if output == "json":
-        print_json(_health_object(found))
+        print_json(_health_to_dict(found))
     elif found.healthy:
-        say(f"healthy: {_counts(found)}, controller {found.controller}")
+        print_out(f"healthy: {_format_cluster_size(found)}, controller {found.controller}")
     else:
-        say(f"unhealthy: {_counts(found)}")
+        print_out(f"unhealthy: {_format_cluster_size(found)}")
         for problem in found.problems[:SHOWN]:
-            say(f"  {problem}")
+            print_out(f"  {problem}")
         if len(found.problems) > SHOWN:
-            say(f"  and {len(found.problems) - SHOWN} more; -o json lists all")
+            print_out(f"  and {len(found.problems) - SHOWN} more; -o json lists all")
         if found.losses:
-            note(f"try: `{again('cluster losses --acknowledge')}` once you have dealt with the loss")
+            print_err(f"try: `{format_cli_command('cluster losses --acknowledge')}` once you have dealt with the loss")
         if found.hanging:
-            command = again(f"transaction abort --hanging --older-than {older_than_s:g}")
-            note(f"try: `{command}` lets the blocked readers go on")
+            command = format_cli_command(f"transaction abort --hanging --older-than {older_than_s:g}")
+            print_err(f"try: `{command}` lets the blocked readers go on")
     for text in (*found.warnings, *found.slow_disks, *found.set_aside) if output != "json" else ():
-        say(f"warning: {text}")
+        print_out(f"warning: {text}")
     return 0 if found.healthy else UNHEALTHY
 
 
@@ -103,7 +103,7 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
 def losses(acknowledge: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """List where acknowledged data is lost, or may be."""
 
-    async def work(cluster: Cluster) -> dict[str, str]:
+    async def fetch_and_ack_losses(cluster: Cluster) -> dict[str, str]:
         from logeion.client.admin.admin import Admin
 
         found = await Admin(cluster).losses()
@@ -112,19 +112,19 @@ def losses(acknowledge: bool, output: str, bootstrap: str, timeout_s: float) -> 
             await Admin(cluster).acknowledge_losses(subjects[at : at + 100])
         return found
 
-    found = run_client(bootstrap, timeout_s, work)
+    found = run_client(bootstrap, timeout_s, fetch_and_ack_losses)
     if output == "json":
         print_json({"losses": found, "acknowledged": acknowledge})
         return
     for text in found.values():
-        say(f"acknowledged: {text}" if acknowledge else text)
+        print_out(f"acknowledged: {text}" if acknowledge else text)
     if not found:
-        say("no loss waits for an acknowledgement")
+        print_out("no loss waits for an acknowledgement")
 
 
-def _healthy_within(wait_s: float | None, older_than_s: float, bootstrap: str, timeout_s: float) -> Health:
+def _wait_until_healthy(wait_s: float | None, older_than_s: float, bootstrap: str, timeout_s: float) -> Health:
     """The cluster's health. Asks again until the cluster is healthy or ``wait_s`` is over."""
-    from logeion.cli.lifecycle.health import examine
+    from logeion.cli.lifecycle.health import check_health
 
     until = time.monotonic() + (wait_s or 0.0)
     shown = ""
@@ -132,7 +132,7 @@ def _healthy_within(wait_s: float | None, older_than_s: float, bootstrap: str, t
         left = until - time.monotonic()
         try:
             limit_s = timeout_s if wait_s is None else min(timeout_s, max(left, 1.0))
-            found = run_client(bootstrap, limit_s, lambda cluster: examine(cluster, older_than_s))
+            found = run_client(bootstrap, limit_s, lambda cluster: check_health(cluster, older_than_s))
             if found.healthy or left <= 0:
                 return found
             trouble = found.problems[0]
@@ -140,17 +140,17 @@ def _healthy_within(wait_s: float | None, older_than_s: float, bootstrap: str, t
             if left <= 0 or error.exit_code not in (NO_CONNECTION, TIMEOUT):
                 raise
             trouble = error.message
-        if trouble != shown and person_at_stderr():
+        if trouble != shown and stderr_is_terminal():
             shown = trouble
-            note(f"waiting: {shown}")
+            print_err(f"waiting: {shown}")
         time.sleep(LOOK_S)
 
 
-def _counts(found: Health) -> str:
-    return f"{count(len(found.nodes), 'node')}, {count(found.topics, 'topic')}, {count(found.partitions, 'partition')}"
+def _format_cluster_size(found: Health) -> str:
+    return f"{format_count(len(found.nodes), 'node')}, {format_count(found.topics, 'topic')}, {format_count(found.partitions, 'partition')}"
 
 
-def _health_object(found: Health) -> dict[str, Any]:
+def _health_to_dict(found: Health) -> dict[str, Any]:
     return {
         "healthy": found.healthy,
         "cluster_id": found.cluster_id,
@@ -161,11 +161,11 @@ def _health_object(found: Health) -> dict[str, Any]:
         "silent": list(found.silent),
         "topics": found.topics,
         "partitions": found.partitions,
-        "offline": [_partition_object(partition) for partition in found.offline],
-        "stalled": [{**_partition_object(stalled.state), "error": stalled.error} for stalled in found.stalled],
-        "under_min_isr": [_partition_object(partition) for partition in found.under_min_isr],
-        "under_replicated": [_partition_object(partition) for partition in found.under_replicated],
-        "hanging_transactions": [hanging_object(transaction) for transaction in found.hanging],
+        "offline": [_partition_to_dict(partition) for partition in found.offline],
+        "stalled": [{**_partition_to_dict(stalled.state), "error": stalled.error} for stalled in found.stalled],
+        "under_min_isr": [_partition_to_dict(partition) for partition in found.under_min_isr],
+        "under_replicated": [_partition_to_dict(partition) for partition in found.under_replicated],
+        "hanging_transactions": [hanging_transaction_to_dict(transaction) for transaction in found.hanging],
         "losses": list(found.losses),
         "tiering": list(found.tiering),
         "mirrors": list(found.mirrors),
@@ -177,7 +177,7 @@ def _health_object(found: Health) -> dict[str, Any]:
     }
 
 
-def _partition_object(partition: PartitionState) -> dict[str, Any]:
+def _partition_to_dict(partition: PartitionState) -> dict[str, Any]:
     return {
         "topic": partition.topic,
         "partition": partition.partition,
@@ -209,22 +209,22 @@ def nodes(output: str, bootstrap: str, timeout_s: float) -> None:
 
 
 async def _node_rows(cluster: Cluster) -> list[dict[str, Any]]:
-    from logeion.cli.lifecycle.survey import known_as_cordoned
+    from logeion.cli.lifecycle.survey import fetch_cordon_states
     from logeion.client.admin.operations import Operations
 
     operations = Operations(cluster)
-    state = await operations.describe()
-    partitions = await operations.partitions()
-    quorum = await _quorum(operations)
+    state = await operations.describe_cluster()
+    partitions = await operations.describe_partitions()
+    quorum = await _fetch_quorum(operations)
     voters = set() if quorum is None else {voter.node for voter in quorum.voters}
     leader = state.controller_id if quorum is None else quorum.leader
-    cordoned = await known_as_cordoned(cluster)
+    cordoned = await fetch_cordon_states(cluster)
     return [
         {
             "node": node.node,
             "address": f"{node.host}:{node.port}",
             "rack": node.rack,
-            "state": "fenced" if node.fenced else _running_state(cordoned.get(node.node), node.node, partitions),
+            "state": "fenced" if node.fenced else _node_drain_state(cordoned.get(node.node), node.node, partitions),
             "role": "controller" if node.node == leader else "voter" if node.node in voters else "broker",
             "leads": sum(partition.leader == node.node for partition in partitions),
             "replicas": sum(node.node in partition.replicas for partition in partitions),
@@ -233,7 +233,7 @@ async def _node_rows(cluster: Cluster) -> list[dict[str, Any]]:
     ]
 
 
-def _running_state(cordoned: bool | None, node: int, partitions: list[PartitionState]) -> str:
+def _node_drain_state(cordoned: bool | None, node: int, partitions: list[PartitionState]) -> str:
     if cordoned is None:
         return "silent"
     if not cordoned:
@@ -241,12 +241,12 @@ def _running_state(cordoned: bool | None, node: int, partitions: list[PartitionS
     return "draining" if any(node in partition.replicas for partition in partitions) else "drained"
 
 
-async def _quorum(operations: Operations) -> QuorumState | None:
+async def _fetch_quorum(operations: Operations) -> QuorumState | None:
     """The metadata quorum; None if the cluster has none, or the quorum has no leader."""
     from logeion.errors import KafkaError
 
     try:
-        return await operations.quorum()
+        return await operations.describe_quorum()
     except KafkaError:
         return None
 
@@ -257,19 +257,19 @@ async def _quorum(operations: Operations) -> QuorumState | None:
 def describe(output: str, bootstrap: str, timeout_s: float) -> None:
     """Show the cluster's id, size, features and metadata quorum."""
 
-    async def work(cluster: Cluster) -> tuple[Health, QuorumState | None, list[Feature]]:
-        from logeion.cli.lifecycle.health import examine
+    async def fetch_cluster_details(cluster: Cluster) -> tuple[Health, QuorumState | None, list[Feature]]:
+        from logeion.cli.lifecycle.health import check_health
         from logeion.client.admin.operations import Operations
 
         operations = Operations(cluster)
-        return await examine(cluster), await _quorum(operations), await operations.features()
+        return await check_health(cluster), await _fetch_quorum(operations), await operations.describe_features()
 
-    found, quorum, features = run_client(bootstrap, timeout_s, work)
+    found, quorum, features = run_client(bootstrap, timeout_s, fetch_cluster_details)
     levels = {feature.name: feature.level for feature in features}
     if output == "json":
         voters = None if quorum is None else [voter.node for voter in quorum.voters]
         epoch = None if quorum is None else quorum.epoch
-        print_json({**_health_object(found), "voters": voters, "controller_epoch": epoch, "features": levels})
+        print_json({**_health_to_dict(found), "voters": voters, "controller_epoch": epoch, "features": levels})
         return
     rows = [
         ("cluster", found.cluster_id),
@@ -305,18 +305,20 @@ def elect(partitions: tuple[str, ...], unclean: bool, yes: bool, output: str, bo
             unattended=False,
         )
 
-    async def work(cluster: Cluster) -> dict[TopicPartition, KafkaError | None]:
-        from logeion.cli.kit.names import named
+    async def elect_leaders(cluster: Cluster) -> dict[TopicPartition, KafkaError | None]:
+        from logeion.cli.kit.names import resolve_partitions
         from logeion.client.admin.operations import Operations
 
-        wanted = await named(cluster, partitions) if partitions else None
-        return await Operations(cluster).elect(wanted, unclean=unclean)
+        wanted = await resolve_partitions(cluster, partitions) if partitions else None
+        return await Operations(cluster).elect_leaders(wanted, unclean=unclean)
 
-    results = run_client(bootstrap, timeout_s, work)
-    tell({where: error for where, error in results.items() if not _needless(error)}, "elected", output)
+    results = run_client(bootstrap, timeout_s, elect_leaders)
+    print_partition_results(
+        {where: error for where, error in results.items() if not _is_election_not_needed(error)}, "elected", output
+    )
 
 
-def _needless(error: KafkaError | None) -> bool:
+def _is_election_not_needed(error: KafkaError | None) -> bool:
     return error is not None and error.name == "ELECTION_NOT_NEEDED"
 
 
@@ -336,21 +338,23 @@ def unregister(node: int, output: str, bootstrap: str, timeout_s: float) -> None
     So move its vote and its replicas first, as `cluster decommission` does.
     """
 
-    async def work(cluster: Cluster) -> list[PartitionState]:
+    async def unregister_node(cluster: Cluster) -> list[PartitionState]:
         from logeion.client.admin.operations import Operations
 
         operations = Operations(cluster)
         await operations.unregister(node)
-        return [partition for partition in await operations.partitions() if node in partition.replicas]
+        return [partition for partition in await operations.describe_partitions() if node in partition.replicas]
 
-    left = run_client(bootstrap, timeout_s, work)
+    left = run_client(bootstrap, timeout_s, unregister_node)
     if output == "json":
-        print_json({"unregistered": node, "partitions": [_partition_object(partition) for partition in left]})
+        print_json({"unregistered": node, "partitions": [_partition_to_dict(partition) for partition in left]})
         return
-    say(f"node {node} is not registered any more")
+    print_out(f"node {node} is not registered any more")
     if left:
-        replicas = count(len(left), "partition")
-        say(f"the node still counts as a replica of {replicas}; move the replicas: {again('cluster reassign')}")
+        replicas = format_count(len(left), "partition")
+        print_out(
+            f"the node still counts as a replica of {replicas}; move the replicas: {format_cli_command('cluster reassign')}"
+        )
 
 
 # The metadata quorum ----------------------------------------------------------------------------------------------
@@ -366,7 +370,7 @@ def voters(added: int | None, removed: int | None, output: str, bootstrap: str, 
     if added is not None and removed is not None:
         raise click.UsageError("give either --add or --remove: the voters change one at a time")
 
-    async def work(cluster: Cluster) -> QuorumState:
+    async def alter_and_fetch_voters(cluster: Cluster) -> QuorumState:
         from logeion.client.admin.operations import Operations
 
         operations = Operations(cluster)
@@ -374,9 +378,9 @@ def voters(added: int | None, removed: int | None, output: str, bootstrap: str, 
             await operations.add_voter(added)
         if removed is not None:
             await operations.remove_voter(removed)
-        return await cluster.retrying(operations.quorum, what="the metadata quorum")
+        return await cluster.retrying(operations.describe_quorum, what="the metadata quorum")
 
-    quorum = run_client(bootstrap, timeout_s, work)
+    quorum = run_client(bootstrap, timeout_s, alter_and_fetch_voters)
     rows = [
         {
             "node": member.node,
@@ -404,23 +408,23 @@ def voters(added: int | None, removed: int | None, output: str, bootstrap: str, 
 @connection_options
 def features(levels: tuple[str, ...], downgrade: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """Show the features and their levels. After an upgrade of all nodes, raise a level with --set."""
-    from logeion.cli.kit.common import key_values
+    from logeion.cli.kit.common import parse_key_values
 
     wanted = {}
-    for name, level in key_values(levels, "--set").items():
+    for name, level in parse_key_values(levels, "--set").items():
         if not (level.isascii() and level.isdigit()):
             raise click.UsageError(f"--set {name}={level}: a level is a number")
         wanted[name] = int(level)
 
-    async def work(cluster: Cluster) -> list[Feature]:
+    async def alter_and_fetch_features(cluster: Cluster) -> list[Feature]:
         from logeion.client.admin.operations import Operations
 
         operations = Operations(cluster)
         if wanted:
             await operations.set_features(wanted, downgrade=downgrade)
-        return await operations.features()
+        return await operations.describe_features()
 
-    found = run_client(bootstrap, timeout_s, work)
+    found = run_client(bootstrap, timeout_s, alter_and_fetch_features)
     if output == "json":
         print_json([{"name": o.name, "lowest": o.lowest, "highest": o.highest, "level": o.level} for o in found])
     else:

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from logeion.cli.admin.settings import check_unset, print_settings, settings_options, wanted_settings
+from logeion.cli.admin.settings import check_unset_keys, parse_setting_changes, print_settings, settings_options
 from logeion.cli.kit.common import NOT_FOUND, CliError, as_cli_error, connection_options, output_option, run_client
-from logeion.cli.kit.hints import again
+from logeion.cli.kit.hints import format_cli_command
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import ConfigValue
@@ -36,12 +36,12 @@ def config(
     """
     if loggers and node is None:
         raise click.UsageError("--loggers needs --node: each node has its own log levels")
-    wanted, keys = wanted_settings(changes, unset)
-    listing = again("cluster config" + f" --node {node}" * (node is not None) + " --loggers" * loggers)
+    wanted, keys = parse_setting_changes(changes, unset)
+    listing = format_cli_command("cluster config" + f" --node {node}" * (node is not None) + " --loggers" * loggers)
 
-    async def work(cluster: Cluster) -> list[ConfigValue]:
-        from logeion.client.admin.admin import BROKER_RESOURCE, DELETE, LOGGER_RESOURCE, SET, Admin, configs_of
-        from logeion.client.admin.throttling import Change, alter_at
+    async def alter_and_fetch_configs(cluster: Cluster) -> list[ConfigValue]:
+        from logeion.client.admin.admin import BROKER_RESOURCE, DELETE, LOGGER_RESOURCE, SET, Admin, describe_configs
+        from logeion.client.admin.throttling import Change, alter_configs_via_broker
         from logeion.errors import InvalidConfigError, InvalidRequestError
 
         running = (await Admin(cluster).cluster()).brokers
@@ -49,29 +49,33 @@ def config(
         asked = min(running, default=-1) if node is None else node
         if asked not in running:
             missing = "no node runs" if node is None else f"node {node} does not run"
-            raise CliError(missing, f"`{again('cluster nodes')}` lists the nodes", NOT_FOUND)
+            raise CliError(missing, f"`{format_cli_command('cluster nodes')}` lists the nodes", NOT_FOUND)
         kind = LOGGER_RESOURCE if loggers else BROKER_RESOURCE
         if keys:
-            check_unset(keys, await configs_of(cluster, kind, str(asked), None, asked), "node")
+            check_unset_keys(keys, await describe_configs(cluster, kind, str(asked), None, asked), "node")
         if wanted or keys:
             steps: list[Change] = [(key, SET, value) for key, value in wanted.items()]
             steps += [(key, DELETE, None) for key in keys]
             try:
-                await alter_at(cluster, asked, kind, "" if node is None else str(node), steps)
+                await alter_configs_via_broker(cluster, asked, kind, "" if node is None else str(node), steps)
             except (InvalidConfigError, InvalidRequestError) as error:
                 raise CliError(as_cli_error(error).message, f"`{listing}` shows the settings") from error
-        own = await configs_of(cluster, kind, str(asked), None, asked)
-        return own if node is not None else _of_all(own, await configs_of(cluster, kind, "", None, asked), asked)
+        own = await describe_configs(cluster, kind, str(asked), None, asked)
+        return (
+            own
+            if node is not None
+            else _cluster_wide_settings(own, await describe_configs(cluster, kind, "", None, asked), asked)
+        )
 
-    async def at_a_live_node(cluster: Cluster) -> list[ConfigValue]:
-        from logeion.client.admin.departures import again_if_a_broker_leaves
+    async def run_on_live_node(cluster: Cluster) -> list[ConfigValue]:
+        from logeion.client.admin.departures import retry_if_broker_leaves
 
-        return await again_if_a_broker_leaves(cluster, lambda: work(cluster))
+        return await retry_if_broker_leaves(cluster, lambda: alter_and_fetch_configs(cluster))
 
-    print_settings(run_client(bootstrap, timeout_s, at_a_live_node), output)
+    print_settings(run_client(bootstrap, timeout_s, run_on_live_node), output)
 
 
-def _of_all(own: list[ConfigValue], shared: list[ConfigValue], node: int) -> list[ConfigValue]:
+def _cluster_wide_settings(own: list[ConfigValue], shared: list[ConfigValue], node: int) -> list[ConfigValue]:
     """The settings that can change, without the values that were set for ``node`` alone."""
     from logeion.client.admin.admin import SOURCES, ConfigValue
 

@@ -11,15 +11,15 @@ from logeion.cli.kit.common import (
     CliError,
     confirm,
     connection_options,
-    count,
+    format_count,
     output_option,
     print_json,
     print_table,
     run_client,
     yes_option,
 )
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import say
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_out
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster
@@ -45,25 +45,25 @@ def delete_offsets(
     rows = [(*where, offset) for where, offset in offsets.items()]
     if output != "json":
         print_table(COLUMNS, rows)
-    what = f"{count(len(rows), 'committed offset')} of group {name!r}"
+    what = f"{format_count(len(rows), 'committed offset')} of group {name!r}"
     confirm(f"Delete {what}?", yes, unattended=False)
     run_client(bootstrap, timeout_s, lambda cluster: _delete_offsets(cluster, name, list(offsets)))
     if output == "json":
         print_json({"group": name, "partitions": [dict(zip(COLUMNS, row, strict=True)) for row in rows]})
     else:
-        say(f"deleted {what}")
+        print_out(f"deleted {what}")
 
 
 async def _find_offsets(cluster: Cluster, name: str, topics: tuple[str, ...]) -> dict[TopicPartition, int]:
-    from logeion.cli.admin.lag import describe
-    from logeion.cli.kit.names import named
+    from logeion.cli.admin.lag import describe_group
+    from logeion.cli.kit.names import resolve_partitions
     from logeion.client.admin.groups import Groups
 
     committed = await Groups(cluster).group_offsets(name)
-    if found := {where: committed[where] for where in await named(cluster, topics) if where in committed}:
+    if found := {where: committed[where] for where in await resolve_partitions(cluster, topics) if where in committed}:
         return found
-    await describe(cluster, name)  # the group itself may be missing
-    hint = f"`{again(f'group describe {name}')}` shows its topics"
+    await describe_group(cluster, name)  # the group itself may be missing
+    hint = f"`{format_cli_command(f'group describe {name}')}` shows its topics"
     raise CliError(f"group {name!r} has no committed offset in {', '.join(topics)}", hint, NOT_FOUND)
 
 
@@ -74,5 +74,5 @@ async def _delete_offsets(cluster: Cluster, name: str, partitions: list[TopicPar
     try:
         await Groups(cluster).delete_group_offsets(name, partitions)
     except GroupSubscribedToTopicError as error:
-        hint = f"stop the consumers of that topic first; `{again(f'group members {name}')}` shows them"
+        hint = f"stop the consumers of that topic first; `{format_cli_command(f'group members {name}')}` shows them"
         raise CliError(str(error), hint) from error

@@ -11,23 +11,23 @@ from typing import TYPE_CHECKING
 import click
 
 from logeion.cli.admin.delete_offsets import delete_offsets
-from logeion.cli.admin.settings import group_settings, print_settings, settings_options
-from logeion.cli.admin.targets import preview_option, target_options, time_of
+from logeion.cli.admin.settings import make_group_config_action, print_settings, settings_options
+from logeion.cli.admin.targets import parse_time_option, preview_option, target_options
 from logeion.cli.kit.common import (
     CliError,
     confirm,
     connection_options,
-    count,
     delete_each,
-    name_cluster,
+    format_count,
     output_option,
     print_json,
     print_table,
+    print_target_cluster,
     run_client,
     yes_option,
 )
-from logeion.cli.kit.hints import again, cluster_options
-from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin, say
+from logeion.cli.kit.hints import cluster_options, format_cli_command
+from logeion.cli.kit.terminal import print_err, print_out, stdin_is_terminal, stdout_is_terminal
 
 if TYPE_CHECKING:
     from logeion.cli.admin.lag import Row
@@ -56,12 +56,12 @@ def ls(show_all: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     A group is idle after seven days without a member or a commit. If over 100 are idle, the table leaves them out.
     JSON always has all groups, and marks the idle ones.
     """
-    from logeion.client.admin.groups import Groups, without_many_idle
+    from logeion.client.admin.groups import Groups, omit_idle_if_many
 
-    async def work(cluster: Cluster) -> list[GroupListing]:
+    async def list_groups(cluster: Cluster) -> list[GroupListing]:
         return await Groups(cluster).groups()
 
-    groups = run_client(bootstrap, timeout_s, work)
+    groups = run_client(bootstrap, timeout_s, list_groups)
     if output == "json":
         print_json(
             [
@@ -71,14 +71,14 @@ def ls(show_all: bool, output: str, bootstrap: str, timeout_s: float) -> None:
             ]
         )
         return
-    shown = groups if show_all else without_many_idle(groups)
+    shown = groups if show_all else omit_idle_if_many(groups)
     print_table(["group", "kind", "state"], [(group.group, group.kind, group.state) for group in shown])
     if left_out := len(groups) - len(shown):
-        note(f"{count(left_out, 'idle group')} are not shown: add --all")
+        print_err(f"{format_count(left_out, 'idle group')} are not shown: add --all")
 
 
-def _as_object(info: GroupInfo, rows: list[Row], verdicts: list[Verdict]) -> dict[str, object]:
-    from logeion.console.progress import add_up
+def _group_to_dict(info: GroupInfo, rows: list[Row], verdicts: list[Verdict]) -> dict[str, object]:
+    from logeion.console.progress import sum_progress
 
     return {
         "group": info.group,
@@ -88,7 +88,7 @@ def _as_object(info: GroupInfo, rows: list[Row], verdicts: list[Verdict]) -> dic
         "coordinator": info.coordinator,
         "members": len(info.members),
         "lag": sum(row.lag or 0 for row in rows),
-        **_progress_fields(add_up(verdicts)),
+        **_progress_fields(sum_progress(verdicts)),
         "partitions": [
             {**row._asdict(), "lag": row.lag, **_progress_fields(verdict), "transaction": verdict.transaction}
             for row, verdict in zip(rows, verdicts, strict=True)
@@ -123,43 +123,43 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """
     import msgspec
 
-    from logeion.cli.admin.group_progress import NodeHistory, add_failed_rows, judge_rows
-    from logeion.cli.admin.lag import rows as rows_of
-    from logeion.console.attention import examine_group
+    from logeion.cli.admin.group_progress import NodeHistory, add_failed_rows, assess_partition_progress
+    from logeion.cli.admin.lag import fetch_group_lag as rows_of
+    from logeion.console.attention import find_group_problems
 
     info, rows = run_client(bootstrap, timeout_s, lambda cluster: rows_of(cluster, name))
     node = NodeHistory(bootstrap, timeout_s)
-    known = node.fetch_verdicts((name,)).get(name)
+    known = node.fetch_group_progress((name,)).get(name)
     rows = add_failed_rows(rows, known)
-    judged = judge_rows(info, rows, known)
-    findings = list(examine_group(name, judged.partitions, judged.absent_ms, described=True))
+    judged = assess_partition_progress(info, rows, known)
+    findings = list(find_group_problems(name, judged.partitions, judged.absent_ms, described=True))
     rebalances = node.fetch_rebalances(name)
     if output == "json":
         more = msgspec.to_builtins({"attention": findings, "rebalances": rebalances})
-        print_json(_as_object(info, rows, judged.partitions) | more)
+        print_json(_group_to_dict(info, rows, judged.partitions) | more)
         return
-    say(
-        f"{info.group}: {info.kind}, {info.state}, {count(len(info.members), 'member')}"
+    print_out(
+        f"{info.group}: {info.kind}, {info.state}, {format_count(len(info.members), 'member')}"
         + (f", {info.assignor}" if info.assignor else "")
         + f", coordinated by node {info.coordinator}, lag {sum(row.lag or 0 for row in rows)}"
     )
     if findings:
         from logeion.cli.kit import screen
-        from logeion.cli.kit.findings import attention_lines
+        from logeion.cli.kit.findings import format_findings
 
-        say("")
-        screen.show(partial(attention_lines, findings, len(findings), cluster_options()))
+        print_out("")
+        screen.print_once(partial(format_findings, findings, len(findings), cluster_options()))
     columns = ["topic", "partition", "committed", "end", "lag", "member", "host", "client"]
-    if on_terminal() and shutil.get_terminal_size().columns < WIDE_TERMINAL:
+    if stdout_is_terminal() and shutil.get_terminal_size().columns < WIDE_TERMINAL:
         columns.remove("member")
     cells = [[getattr(row, column) for column in columns] for row in rows]
     _print_progress(columns, list(zip(cells, judged.partitions, strict=True)))
     if rebalances:
-        say("")
-        say("LATEST REBALANCES")
+        print_out("")
+        print_out("LATEST REBALANCES")
     for event in rebalances:
         when = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(event.at_ms / 1000))
-        say(f"{when}  {event.text.partition(' rebalances: ')[2]}")
+        print_out(f"{when}  {event.text.partition(' rebalances: ')[2]}")
 
 
 @group.command()
@@ -173,32 +173,32 @@ def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeou
     Markers and aborted records count, unless they are at the end of a partition. AGE is that of the oldest unread
     record, and STATE that of the worst partition. Ages and standstills need the admin HTTP.
     """
-    from logeion.cli.admin.group_progress import NodeHistory, add_failed_rows, judge_rows
-    from logeion.cli.admin.lag import all_rows
-    from logeion.cli.admin.lag import rows as rows_of
-    from logeion.console.progress import add_up
+    from logeion.cli.admin.group_progress import NodeHistory, add_failed_rows, assess_partition_progress
+    from logeion.cli.admin.lag import fetch_all_groups_lag
+    from logeion.cli.admin.lag import fetch_group_lag as rows_of
+    from logeion.console.progress import sum_progress
 
-    async def work(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
-        return [await rows_of(cluster, name) for name in names] or await all_rows(cluster)
+    async def fetch_lag(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
+        return [await rows_of(cluster, name) for name in names] or await fetch_all_groups_lag(cluster)
 
     node = None
     while True:
         began = time.monotonic()
-        groups = run_client(bootstrap, timeout_s, work)
+        groups = run_client(bootstrap, timeout_s, fetch_lag)
         if node is None or node.has_failed:
             node = NodeHistory(bootstrap, timeout_s)
-        known = node.fetch_verdicts(names)
+        known = node.fetch_group_progress(names)
         lines = []
         for info, rows in groups:
             topics: dict[str, list[Verdict]] = {}
             history = known.get(info.group)
-            for verdict in judge_rows(info, add_failed_rows(rows, history), history).partitions:
+            for verdict in assess_partition_progress(info, add_failed_rows(rows, history), history).partitions:
                 if verdict.end is not None:
                     topics.setdefault(verdict.topic, []).append(verdict)
             for topic, some in topics.items():
-                totals, committed = add_up(some), sum(row.committed or 0 for row in some)
+                totals, committed = sum_progress(some), sum(row.committed or 0 for row in some)
                 lines.append(((info.group, topic, len(some), committed, totals.lag), totals))
-        if watch and on_terminal():
+        if watch and stdout_is_terminal():
             click.clear()
         if output == "json":
             keys = ("group", "topic", "partitions", "committed", "lag")
@@ -218,12 +218,12 @@ def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeou
 def members(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """Show the members of group NAME and the partitions of each."""
 
-    async def work(cluster: Cluster) -> GroupInfo:
-        from logeion.cli.admin.lag import describe
+    async def fetch_group(cluster: Cluster) -> GroupInfo:
+        from logeion.cli.admin.lag import describe_group
 
-        return await describe(cluster, name)
+        return await describe_group(cluster, name)
 
-    info = run_client(bootstrap, timeout_s, work)
+    info = run_client(bootstrap, timeout_s, fetch_group)
     if output == "json":
         print_json(
             [
@@ -241,11 +241,11 @@ def members(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     in_order = sorted(info.members, key=lambda member: (not member.partitions, member.partitions))
     print_table(
         ["member", "instance", "client", "host", "partitions"],
-        [(m.member_id, m.instance_id, m.client_id, m.host, _partitions(m.partitions)) for m in in_order],
+        [(m.member_id, m.instance_id, m.client_id, m.host, _format_partitions(m.partitions)) for m in in_order],
     )
 
 
-def _partitions(partitions: list[TopicPartition]) -> str:
+def _format_partitions(partitions: list[TopicPartition]) -> str:
     topics: dict[str, list[str]] = {}
     for where in partitions:
         topics.setdefault(where.topic, []).append(str(where.partition))
@@ -283,48 +283,48 @@ def reset(
     """
     if [to_earliest, to_latest, to_offset is not None, to_time is not None, shift_by is not None].count(True) != 1:
         raise click.UsageError("give exactly one of --to-earliest, --to-latest, --to-offset, --to-time and --shift-by")
-    when = time_of(to_time)
-    name_cluster()
+    when = parse_time_option(to_time)
+    print_target_cluster()
 
-    async def work(cluster: Cluster, do_it: bool) -> list[tuple[str, int, int | None, int]]:
-        from logeion.cli.admin.lag import describe
+    async def plan_or_reset_offsets(cluster: Cluster, do_it: bool) -> list[tuple[str, int, int | None, int]]:
+        from logeion.cli.admin.lag import describe_group
         from logeion.client.admin.groups import Groups
-        from logeion.client.admin.places import Place, find_place
+        from logeion.client.admin.places import Place, resolve_target_offsets
 
         groups = Groups(cluster)
         committed = await groups.group_offsets(name)
-        wanted = await _wanted(cluster, committed, topics)
+        wanted = await _partitions_to_reset(cluster, committed, topics)
         if not committed and not topics:
-            await describe(cluster, name)
+            await describe_group(cluster, name)
         place = Place(to_earliest, to_offset, when, shift_by)
-        found = await find_place(cluster, wanted, place, committed, committed=read_committed)
+        found = await resolve_target_offsets(cluster, wanted, place, committed, committed=read_committed)
         moved = [(where, committed.get(where), placed.offset) for where, placed in found.items()]
         if do_it:
-            info = await _state(groups, name)
+            info = await _find_group(groups, name)
             if info is not None and info.members:
                 raise CliError(
                     f"group {name!r} has {len(info.members)} members, whose commits would overwrite the new positions",
-                    f"stop the group's consumers first; `{again(f'group members {name}')}` shows them",
+                    f"stop the group's consumers first; `{format_cli_command(f'group members {name}')}` shows them",
                 )
             await groups.commit_group_offsets(name, {where: new for where, _, new in moved})
         return [(where.topic, where.partition, before, new) for where, before, new in moved]
 
-    moved = run_client(bootstrap, timeout_s, lambda cluster: work(cluster, yes))
+    moved = run_client(bootstrap, timeout_s, lambda cluster: plan_or_reset_offsets(cluster, yes))
     if output == "json":
         keys = ("topic", "partition", "committed", "new")
         print_json({"group": name, "done": yes, "partitions": [dict(zip(keys, row, strict=True)) for row in moved]})
         return
     print_table(["topic", "partition", "committed", "new"], moved)
     if not moved:
-        note(f"group {name!r} has no committed positions; name topics with -t")
+        print_err(f"group {name!r} has no committed positions; name topics with -t")
     elif not yes:
-        if person_at_stdin() and on_terminal() and click.confirm("Move these positions?"):
-            run_client(bootstrap, timeout_s, lambda cluster: work(cluster, True))
+        if stdin_is_terminal() and stdout_is_terminal() and click.confirm("Move these positions?"):
+            run_client(bootstrap, timeout_s, lambda cluster: plan_or_reset_offsets(cluster, True))
             return
-        note("nothing was changed; add --yes to move the positions")
+        print_err("nothing was changed; add --yes to move the positions")
 
 
-async def _state(groups: object, name: str) -> GroupInfo | None:
+async def _find_group(groups: object, name: str) -> GroupInfo | None:
     """The group, or None if it does not exist: a reset may also create a group."""
     from logeion.client.admin.groups import Groups
     from logeion.errors import KafkaError
@@ -338,13 +338,13 @@ async def _state(groups: object, name: str) -> GroupInfo | None:
         raise
 
 
-async def _wanted(
+async def _partitions_to_reset(
     cluster: Cluster, committed: dict[TopicPartition, int], topics: tuple[str, ...]
 ) -> set[TopicPartition]:
     """The partitions that ``topics`` names, or without any all in which the group has a position."""
-    from logeion.cli.kit.names import named
+    from logeion.cli.kit.names import resolve_partitions
 
-    return set(await named(cluster, topics)) if topics else set(committed)
+    return set(await resolve_partitions(cluster, topics)) if topics else set(committed)
 
 
 @group.command()
@@ -356,7 +356,7 @@ def config(
     name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
 ) -> None:
     """Show or change the settings of group NAME. They count for members with group.protocol=consumer."""
-    found = run_client(bootstrap, timeout_s, group_settings("group", name, changes, unset))
+    found = run_client(bootstrap, timeout_s, make_group_config_action("group", name, changes, unset))
     print_settings([setting for setting in found if setting.name.startswith("consumer.")], output)
 
 
@@ -370,14 +370,14 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
     confirm(f"Delete {', '.join(names)} and all committed positions?", yes, unattended=True)
 
     async def delete_one(cluster: Cluster, name: str) -> None:
-        from logeion.cli.kit.names import no_group
+        from logeion.cli.kit.names import group_not_found_error
         from logeion.client.admin.groups import Groups
         from logeion.errors import GroupIdNotFoundError
 
         try:
             await Groups(cluster).delete_group(name)
         except GroupIdNotFoundError:
-            raise await no_group(cluster, name) from None
+            raise await group_not_found_error(cluster, name) from None
 
     delete_each(names, delete_one, output, bootstrap, timeout_s)
 

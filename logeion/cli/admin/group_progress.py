@@ -14,7 +14,7 @@ from logeion.cli.kit.admin_http import AdminNode, find_nodes
 from logeion.cli.kit.common import CliError
 from logeion.cli.kit.steering import OTHERS_S
 from logeion.client.admin.groups import GroupInfo
-from logeion.console.progress import NO_HISTORY, GroupVerdicts, Member, judge
+from logeion.console.progress import NO_HISTORY, GroupVerdicts, Member, assess_progress
 from logeion.console.shapes import Event
 from logeion.wire.receipts import is_receipt
 
@@ -44,7 +44,7 @@ class NodeHistory:
             nodes = find_nodes(bootstrap, min(timeout_s, ANSWER_S), patience_s=OTHERS_S)
             self._node = _find_reachable(nodes)
 
-    def _get(self, path: str, shape: type[T], **query: object) -> T | None:
+    def _get_json(self, path: str, shape: type[T], **query: object) -> T | None:
         if self._node is not None:
             with suppress(CliError, msgspec.DecodeError):
                 answer = self._node.request(f"{path}?{urlencode(query, errors='replace')}")
@@ -52,15 +52,15 @@ class NodeHistory:
             self.has_failed = True
         return None
 
-    def fetch_verdicts(self, names: tuple[str, ...]) -> dict[str, GroupVerdicts]:
+    def fetch_group_progress(self, names: tuple[str, ...]) -> dict[str, GroupVerdicts]:
         """The node's verdicts on these groups, or on all."""
         queries = [{"name": name} for name in names] or [{}]
-        answers = (self._get("/api/progress", _Verdicts, **query) for query in queries)
+        answers = (self._get_json("/api/progress", _Verdicts, **query) for query in queries)
         return {group.name: group for answer in answers if answer for group in answer.rows}
 
     def fetch_rebalances(self, name: str) -> list[Event]:
         """The group's last rebalances, oldest first."""
-        answer = self._get("/api/events", _Events, group=name, match="group.rebalance", limit=REBALANCES_SHOWN)
+        answer = self._get_json("/api/events", _Events, group=name, match="group.rebalance", limit=REBALANCES_SHOWN)
         return answer.events if answer else []
 
 
@@ -86,7 +86,7 @@ def add_failed_rows(rows: list[Row], known: GroupVerdicts | None) -> list[Row]:
     return sorted(rows + failed, key=lambda row: (row.topic, row.partition))
 
 
-def judge_rows(info: GroupInfo, rows: list[Row], known: GroupVerdicts | None) -> GroupVerdicts:
+def assess_partition_progress(info: GroupInfo, rows: list[Row], known: GroupVerdicts | None) -> GroupVerdicts:
     """A verdict for each row, in their order."""
     earlier = {(row.topic, row.partition): row for row in known.partitions} if known else {}
     unassigned = bool(info.members) and not any(member.partitions for member in info.members)
@@ -97,7 +97,9 @@ def judge_rows(info: GroupInfo, rows: list[Row], known: GroupVerdicts | None) ->
         if nodes and nodes.committed != row.committed:
             history = history.without_standstill()
         member = None if row.member is None else Member(row.member, row.client or "", (row.host or "").lstrip("/"))
-        verdict = judge(row.topic, row.partition, row.committed, row.bounds, member, history, unassigned=unassigned)
+        verdict = assess_progress(
+            row.topic, row.partition, row.committed, row.bounds, member, history, unassigned=unassigned
+        )
         if nodes and verdict.lag:
             verdict.lag_ms, verdict.transaction = nodes.lag_ms, nodes.transaction
         elif known is None and verdict.progress == "working":

@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from logeion.cli.kit.common import count
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.names import no_group
-from logeion.cli.kit.terminal import note
-from logeion.client.admin.groups import GroupInfo, GroupMember, Groups, without_many_idle
-from logeion.client.admin.places import bounds
-from logeion.client.admin.probe import records_ends
+from logeion.cli.kit.common import format_count
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.names import group_not_found_error
+from logeion.cli.kit.terminal import print_err
+from logeion.client.admin.groups import GroupInfo, GroupMember, Groups, omit_idle_if_many
+from logeion.client.admin.places import offsets_for_timestamp
+from logeion.client.admin.probe import fetch_record_end_offsets
 from logeion.client.consumer.consumer import EARLIEST, LATEST
 from logeion.client.positions import TopicPartition
 from logeion.console.progress import Bounds
@@ -55,26 +55,26 @@ class Row(NamedTuple):
         return self.bounds.lag(self.committed) if self.bounds else None
 
 
-async def describe(cluster: Cluster, name: str) -> GroupInfo:
+async def describe_group(cluster: Cluster, name: str) -> GroupInfo:
     """The group. Raises a CliError with the nearest name if it does not exist."""
     try:
         return await Groups(cluster).group(name)
     except GroupIdNotFoundError:
-        raise await no_group(cluster, name) from None
+        raise await group_not_found_error(cluster, name) from None
 
 
-async def rows(cluster: Cluster, name: str) -> tuple[GroupInfo, list[Row]]:
+async def fetch_group_lag(cluster: Cluster, name: str) -> tuple[GroupInfo, list[Row]]:
     """The group and its partitions, in order. Raises CliError."""
-    info = await describe(cluster, name)
-    return info, (await rows_of([info], cluster))[0]
+    info = await describe_group(cluster, name)
+    return info, (await fetch_lag_rows([info], cluster))[0]
 
 
-async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
+async def fetch_all_groups_lag(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
     """Every group that the user may describe with its partitions, by name. Idle groups only if they are few."""
     groups = Groups(cluster)
     denied = []
 
-    async def known(name: str) -> GroupInfo | None:
+    async def describe_if_visible(name: str) -> GroupInfo | None:
         try:
             return await groups.group(name)
         except GroupIdNotFoundError:
@@ -85,32 +85,36 @@ async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
             return None
 
     listed = await groups.groups()
-    shown = without_many_idle(listed)
+    shown = omit_idle_if_many(listed)
     if len(shown) < len(listed):
-        note(f"{len(listed) - len(shown):,} idle groups are left out; `{again('group ls --all')}` lists them")
-    found = await together(known, [group.group for group in shown])
+        print_err(
+            f"{len(listed) - len(shown):,} idle groups are left out; `{format_cli_command('group ls --all')}` lists them"
+        )
+    found = await gather_in_batches(describe_if_visible, [group.group for group in shown])
     if denied:
         names = ", ".join(map(repr, sorted(denied)[:5])) + ", …" * (len(denied) > 5)
-        note(f"warning: this user may not describe {count(len(denied), 'group')}: {names}")
+        print_err(f"warning: this user may not describe {format_count(len(denied), 'group')}: {names}")
     infos = [info for info in found if info is not None]
-    return list(zip(infos, await rows_of(infos, cluster), strict=True))
+    return list(zip(infos, await fetch_lag_rows(infos, cluster), strict=True))
 
 
-async def rows_of(infos: Sequence[GroupInfo], cluster: Cluster) -> list[list[Row]]:
+async def fetch_lag_rows(infos: Sequence[GroupInfo], cluster: Cluster) -> list[list[Row]]:
     """The partitions of each group, in order. A partition of several groups is requested only once."""
-    positions = await together(Groups(cluster).group_offsets, [info.group for info in infos])
+    positions = await gather_in_batches(Groups(cluster).group_offsets, [info.group for info in infos])
     owners = [{where: member for member in info.members for where in member.partitions} for info in infos]
     known = set[TopicPartition]().union(*positions, *owners)
-    starts, ends = await asyncio.gather(bounds(cluster, known, EARLIEST), bounds(cluster, known, LATEST))
+    starts, ends = await asyncio.gather(
+        offsets_for_timestamp(cluster, known, EARLIEST), offsets_for_timestamp(cluster, known, LATEST)
+    )
     behind = {
         where
         for committed, owned in zip(positions, owners, strict=True)
         for where in (*committed, *owned)
         if committed.get(where, 0) < ends.get(where, 0)
     }
-    last = await records_ends(cluster, behind)
+    last = await fetch_record_end_offsets(cluster, behind)
 
-    def row(where: TopicPartition, committed: int | None, owner: GroupMember | None) -> Row:
+    def build_row(where: TopicPartition, committed: int | None, owner: GroupMember | None) -> Row:
         return Row(
             where.topic,
             where.partition,
@@ -124,12 +128,12 @@ async def rows_of(infos: Sequence[GroupInfo], cluster: Cluster) -> list[list[Row
         )
 
     return [
-        [row(where, committed.get(where), owned.get(where)) for where in sorted(committed.keys() | owned.keys())]
+        [build_row(where, committed.get(where), owned.get(where)) for where in sorted(committed.keys() | owned.keys())]
         for committed, owned in zip(positions, owners, strict=True)
     ]
 
 
-async def together(ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> list[T]:
+async def gather_in_batches(ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> list[T]:
     """The answers in the order of ``names``, with AT_ONCE requests at a time."""
     found: list[T] = []
     for start in range(0, len(names), AT_ONCE):

@@ -16,20 +16,20 @@ from logeion.cli.kit.common import (
     as_cli_error,
     confirm,
     connection_options,
-    count,
-    name_cluster,
+    format_count,
+    format_size,
     output_option,
     print_json,
     print_table,
-    raise_each,
+    print_target_cluster,
     run_admin,
     run_client,
-    size_text,
+    show_errors_raise_last,
     yes_option,
 )
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import note, say
-from logeion.cli.kit.units import rate_of
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_err, print_out
+from logeion.cli.kit.units import parse_byte_rate
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
@@ -84,60 +84,62 @@ def create(
     from logeion.client.admin.admin import Admin
     from logeion.wire.mirrors import MirrorDefinition
 
-    source, secrets = _source(origin)
+    source, secrets = _parse_source_option(origin)
     wanted = MirrorDefinition(
         name=name,
         source=source,
-        topics=_patterns(topics),
-        exclude=_patterns(exclude),
+        topics=_split_topic_patterns(topics),
+        exclude=_split_topic_patterns(exclude),
         follow_start=follow_start,
         acls=acls,
-        bytes_per_second=_rate(throttle) or 0,
+        bytes_per_second=_parse_throttle(throttle) or 0,
     )
-    name_cluster()
+    print_target_cluster()
 
-    async def work(cluster: Cluster) -> Plan:
+    async def plan_and_create_mirror(cluster: Cluster) -> Plan:
         if any(other.definition.name == name for other in await Admin(cluster).mirrors()):
-            raise CliError(f"the mirror {name} exists already", f"`{again(f'mirror describe {name}')}` shows it")
-        plan = await _plan(wanted, secrets, cluster)
+            raise CliError(
+                f"the mirror {name} exists already", f"`{format_cli_command(f'mirror describe {name}')}` shows it"
+            )
+        plan = await _build_mirror_plan(wanted, secrets, cluster)
         if not dry_run and not plan.obstacles:
             await Admin(cluster).create_mirror(replace(wanted, source_cluster_id=plan.source_cluster_id), secrets)
         return plan
 
-    plan = run_client(bootstrap, timeout_s, work)
+    plan = run_client(bootstrap, timeout_s, plan_and_create_mirror)
     if output == "json":
-        print_json(_plain(plan))
+        print_json(_to_jsonable(plan))
     else:
         _print_plan(name, plan, dry_run=dry_run)
-    raise_each([CliError(obstacle) for obstacle in plan.obstacles])
+    show_errors_raise_last([CliError(obstacle) for obstacle in plan.obstacles])
 
 
-def _patterns(words: tuple[str, ...]) -> tuple[str, ...]:
+def _split_topic_patterns(words: tuple[str, ...]) -> tuple[str, ...]:
     """MirrorMaker's lists have commas, which no topic's name has."""
     return tuple(part.strip() for word in words for part in word.strip(",").split(","))
 
 
-def _source(origin: str) -> tuple[Source, Secrets]:
+def _parse_source_option(origin: str) -> tuple[Source, Secrets]:
     """This command's own profile is not used: its password must not go to the source."""
-    from logeion.client.admin.mirror_source import stored
+    from logeion.client.admin.mirror_source import source_from_settings
     from logeion.errors import ConfigError
 
     is_address = ":" in origin and not profiles.path_of(origin).exists()
     try:
-        return stored(
+        return source_from_settings(
             {"bootstrap_servers": ",".join(origin.replace(",", " ").split())} if is_address else {"profile": origin}
         )
     except ConfigError as error:
         raise click.UsageError(f"--from takes HOST:PORT or a profile: {error}") from None
 
 
-def _rate(throttle: str | None) -> int | None:
+def _parse_throttle(throttle: str | None) -> int | None:
     if throttle is None:
         return None
-    return 0 if throttle == "off" else rate_of(throttle)
+    return 0 if throttle == "off" else parse_byte_rate(throttle)
 
 
-async def _plan(definition: MirrorDefinition, secrets: Secrets, target: Cluster) -> Plan:
+async def _build_mirror_plan(definition: MirrorDefinition, secrets: Secrets, target: Cluster) -> Plan:
     from logeion.client.admin.mirror_plan import plan_mirror
     from logeion.client.admin.mirror_source import source_cluster
     from logeion.errors import LogeionError
@@ -149,13 +151,13 @@ async def _plan(definition: MirrorDefinition, secrets: Secrets, target: Cluster)
     except LogeionError as error:
         failure = as_cli_error(error)
         if failure.message.startswith("the source "):
-            failure.hint = _source_hint(error, failure.exit_code, definition.source)
+            failure.hint = _source_error_hint(error, failure.exit_code, definition.source)
         raise failure from error
     finally:
         await source.close()
 
 
-def _source_hint(error: Exception, exit_code: int, source: Source) -> str:
+def _source_error_hint(error: Exception, exit_code: int, source: Source) -> str:
     """The usual hints name commands and options for this cluster."""
     from logeion.client.net.connection import CHECK_THE_BROKER, START_A_BROKER
     from logeion.errors import SaslAuthenticationFailedError, SecurityDisabledError
@@ -183,13 +185,15 @@ def _print_plan(name: str, plan: Plan, *, dry_run: bool) -> None:
                 for topic in plan.topics
             ],
         )
-        say(f"groups: {', '.join(plan.groups) or 'none'}")
+        print_out(f"groups: {', '.join(plan.groups) or 'none'}")
     for warning in plan.warnings:
-        note(f"warning: {warning}")
+        print_err(f"warning: {warning}")
     if not plan.obstacles:
-        acls = f", {count(plan.acls, 'ACL')}" if plan.acls else ""
+        acls = f", {format_count(plan.acls, 'ACL')}" if plan.acls else ""
         done = "would create" if dry_run else "created"
-        say(f"{done} the mirror {name}: {count(len(plan.topics), 'topic')}, {count(len(plan.groups), 'group')}{acls}")
+        print_out(
+            f"{done} the mirror {name}: {format_count(len(plan.topics), 'topic')}, {format_count(len(plan.groups), 'group')}{acls}"
+        )
 
 
 @mirror.command()
@@ -208,19 +212,19 @@ def alter(
 
     if origin is None and throttle is None and follow_start is None:
         raise click.UsageError("nothing to change: add --from, --throttle or --follow-start")
-    source, secrets = (None, None) if origin is None else _source(origin)
-    rate = _rate(throttle)
-    name_cluster()
+    source, secrets = (None, None) if origin is None else _parse_source_option(origin)
+    rate = _parse_throttle(throttle)
+    print_target_cluster()
 
-    async def work(cluster: Cluster) -> None:
+    async def alter_mirror(cluster: Cluster) -> None:
         admin = Admin(cluster)
         old = next((each.definition for each in await admin.mirrors() if each.definition.name == name), None)
         if old is not None and source is not None and secrets is not None:
-            await _plan(replace(old, source=source), secrets, cluster)
+            await _build_mirror_plan(replace(old, source=source), secrets, cluster)
         await admin.alter_mirror(name, source=source, secrets=secrets, bytes_per_second=rate, follow_start=follow_start)
 
-    run_client(bootstrap, timeout_s, work)
-    say(f"changed {name}")
+    run_client(bootstrap, timeout_s, alter_mirror)
+    print_out(f"changed {name}")
 
 
 @mirror.command()
@@ -231,9 +235,9 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
 
     The state is "stopped" if a partition needs an operator, and "failing" while anything else does not follow.
     """
-    from logeion.client.admin.mirrors import described_mirrors
+    from logeion.client.admin.mirrors import describe_all_mirrors
 
-    mirrors = run_admin(bootstrap, timeout_s, described_mirrors)
+    mirrors = run_admin(bootstrap, timeout_s, describe_all_mirrors)
     rows = [
         (each.definition.name, each.condition, each.definition.source.bootstrap_servers, each.topics)
         for each in mirrors
@@ -256,20 +260,20 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> int:
     found = run_admin(bootstrap, timeout_s, lambda admin: admin.describe_mirror(name))
     code = UNHEALTHY if found.problem else 0
     if output == "json":
-        print_json(_plain(found))
+        print_json(_to_jsonable(found))
         return code
     definition = found.definition
-    limit = f", at most {size_text(definition.bytes_per_second)}/s" if definition.bytes_per_second else ""
+    limit = f", at most {format_size(definition.bytes_per_second)}/s" if definition.bytes_per_second else ""
     but = f" except {' '.join(definition.exclude)}" if definition.exclude else ""
     limit += ", following its deletions" if definition.follow_start else ""
     what = (" ".join(definition.topics) or "all topics") + but + (" with ACLs" if definition.acls else "")
-    say(f"{name} is {found.condition}: {what} from {definition.source.bootstrap_servers}{limit}")
+    print_out(f"{name} is {found.condition}: {what} from {definition.source.bootstrap_servers}{limit}")
     _print_progress(found.partitions, found.problems, found.notes)
     return code
 
 
 def _print_progress(partitions: list[PartitionStatus], problems: list[str], notes: list[str]) -> None:
-    from logeion.client.admin.mirror_rules import some
+    from logeion.client.admin.mirror_rules import format_first_names
 
     rows, failing = [], dict[str, list[str]]()
     for status in partitions:
@@ -279,10 +283,10 @@ def _print_progress(partitions: list[PartitionStatus], problems: list[str], note
             failing.setdefault(status.error, []).append(f"{status.topic}-{status.partition}")
     if rows:
         print_table(["topic", "partition", "state", "end", "source-end", "lag"], rows)
-    for problem in [f"{some(names)}: {error}" for error, names in failing.items()] + problems:
-        say(f"problem: {problem}")
+    for problem in [f"{format_first_names(names)}: {error}" for error, names in failing.items()] + problems:
+        print_out(f"problem: {problem}")
     for text in notes:
-        say(f"note: {text}")
+        print_out(f"note: {text}")
 
 
 @mirror.command()
@@ -290,9 +294,9 @@ def _print_progress(partitions: list[PartitionStatus], problems: list[str], note
 @connection_options
 def pause(name: str, bootstrap: str, timeout_s: float) -> None:
     """Stop copying for now. The topics stay read-only."""
-    name_cluster()
+    print_target_cluster()
     run_admin(bootstrap, timeout_s, lambda admin: admin.pause_mirror(name))
-    say(f"paused {name}")
+    print_out(f"paused {name}")
 
 
 @mirror.command()
@@ -300,9 +304,9 @@ def pause(name: str, bootstrap: str, timeout_s: float) -> None:
 @connection_options
 def resume(name: str, bootstrap: str, timeout_s: float) -> None:
     """Copy again, and check stopped partitions again."""
-    name_cluster()
+    print_target_cluster()
     run_admin(bootstrap, timeout_s, lambda admin: admin.resume_mirror(name))
-    say(f"resumed {name}")
+    print_out(f"resumed {name}")
 
 
 @mirror.command()
@@ -324,18 +328,23 @@ def promote(name: str, force: bool, yes: bool, output: str, bootstrap: str, time
     confirm(f"End the mirror {name}{risk}?", yes, unattended=True)
     report = run_admin(bootstrap, timeout_s, lambda admin: admin.promote_mirror(name, force=force))
     if output == "json":
-        print_json(_plain(report))
+        print_json(_to_jsonable(report))
         return
     _print_progress(report.partitions if force else [], report.problems, report.notes)
     if report.aborted:
-        say("aborted these open transactions, which may be committed in other partitions:")
+        print_out("aborted these open transactions, which may be committed in other partitions:")
         print_table(
             ["topic", "partition", "producer", "first-offset"],
             [(each.topic, each.partition, each.producer_id, each.first_offset) for each in report.aborted],
         )
     if force:
-        say("note: start readers that store their own offsets, such as processors and exports, before the producers")
-    say(f"promoted {name}" + (f": clients can write to {count(len(report.topics), 'topic')}" if report.topics else ""))
+        print_out(
+            "note: start readers that store their own offsets, such as processors and exports, before the producers"
+        )
+    print_out(
+        f"promoted {name}"
+        + (f": clients can write to {format_count(len(report.topics), 'topic')}" if report.topics else "")
+    )
 
 
 @mirror.command()
@@ -346,23 +355,25 @@ def delete(name: str, yes: bool, bootstrap: str, timeout_s: float) -> None:
     """Forget a mirror. Its topics stay, and are read-only unless it was promoted."""
     confirm(f"Delete the mirror {name}?", yes, unattended=True)
 
-    async def work(admin: Admin) -> list[str]:
+    async def delete_mirror(admin: Admin) -> list[str]:
         topics = [topic for each in await admin.mirrors() if each.definition.name == name for topic in each.topics]
         await admin.delete_mirror(name)
         return topics
 
-    topics = run_admin(bootstrap, timeout_s, work)
-    say(f"deleted {name}")
+    topics = run_admin(bootstrap, timeout_s, delete_mirror)
+    print_out(f"deleted {name}")
     if topics:
-        note(f"still read-only: {count(len(topics), 'topic')}; a new mirror named {name} goes on with them")
+        print_err(f"still read-only: {format_count(len(topics), 'topic')}; a new mirror named {name} goes on with them")
 
 
-def _plain(value: Any) -> Any:
+def _to_jsonable(value: Any) -> Any:
     """For JSON, with the fields that the protocol omits because they have their defaults."""
     if isinstance(value, list | tuple):
-        return [_plain(item) for item in value]
+        return [_to_jsonable(item) for item in value]
     if hasattr(value, "__struct_fields__"):
         return {
-            name: _plain(getattr(value, name)) for name in (*value.__struct_fields__, "lag") if hasattr(value, name)
+            name: _to_jsonable(getattr(value, name))
+            for name in (*value.__struct_fields__, "lag")
+            if hasattr(value, name)
         }
     return value

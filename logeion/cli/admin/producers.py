@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from logeion.cli.kit.common import connection_options, output_option, print_json, print_table, run_client, size_text
-from logeion.cli.kit.terminal import in_line, note, say
-from logeion.cli.kit.units import time_text
+from logeion.cli.kit.common import connection_options, format_size, output_option, print_json, print_table, run_client
+from logeion.cli.kit.terminal import escape_to_single_line, print_err, print_out
+from logeion.cli.kit.units import format_duration
 
 
 @click.command()
@@ -20,21 +20,21 @@ def producers(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """
     import msgspec
 
-    from logeion.cli.kit.names import existing_topic
+    from logeion.cli.kit.names import require_topic
     from logeion.cli.kit.steering import AnyNode
     from logeion.console.shapes import ProducerList
 
-    run_client(bootstrap, timeout_s, lambda cluster: existing_topic(cluster, name))
-    listed = AnyNode(bootstrap, timeout_s).get_from_upgraded("/api/topic/producers", ProducerList, name=name)
+    run_client(bootstrap, timeout_s, lambda cluster: require_topic(cluster, name))
+    listed = AnyNode(bootstrap, timeout_s).get_from_upgraded_node("/api/topic/producers", ProducerList, name=name)
     rows = [
         [
-            in_line(row.client_id) or None,
-            in_line(row.user),
+            escape_to_single_line(row.client_id) or None,
+            escape_to_single_line(row.user),
             row.host,
             f"{row.records_per_s:.1f}",
-            size_text(round(row.bytes_per_s)),
+            format_size(round(row.bytes_per_s)),
             row.records,
-            f"{time_text(row.idle_ms / 1000)} ago",
+            f"{format_duration(row.idle_ms / 1000)} ago",
         ]
         for row in listed.rows
     ]
@@ -43,8 +43,8 @@ def producers(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     elif rows:
         print_table(["client id", "user", "host", "records/s", "bytes/s", "records", "last write"], rows)
     else:
-        say(f"no producer of {name} is known from the last hour")
+        print_out(f"no producer of {name} is known from the last hour")
     if listed.more:
-        note("there are more producers than the list holds")
+        print_err("there are more producers than the list holds")
     for problem in listed.problems:
-        note(f"producers may be missing: {problem}")
+        print_err(f"producers may be missing: {problem}")

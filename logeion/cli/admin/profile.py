@@ -12,32 +12,32 @@ import click
 import javaproperties
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import NOT_FOUND, CliError, key_values, output_option, print_json, print_table
-from logeion.cli.kit.paths import user_path
-from logeion.cli.kit.terminal import note, person_at_stdin, say
-from logeion.profile_files import ADDRESS_KEYS, is_name
+from logeion.cli.kit.common import NOT_FOUND, CliError, output_option, parse_key_values, print_json, print_table
+from logeion.cli.kit.paths import expand_user_path
+from logeion.cli.kit.terminal import print_err, print_out, stdin_is_terminal
+from logeion.profile_files import ADDRESS_KEYS, is_profile_name
 
 SECRET = re.compile(r"password|secret|jaas|token$|key$|key.pem$|user.info$", re.IGNORECASE)
 PATH = re.compile(r"(location|file)$", re.IGNORECASE)
 
 
-def _name(context: click.Context, argument: click.Parameter, name: str) -> str:
-    if not is_name(name):
+def _validate_profile_name(context: click.Context, argument: click.Parameter, name: str) -> str:
+    if not is_profile_name(name):
         raise click.BadParameter("write letters, digits, - and _")
     return name
 
 
-def _known(context: click.Context, argument: click.Parameter, begun: str) -> list[str]:
-    return [name for name in profiles.names() if name.startswith(begun)]
+def _complete_profile_name(context: click.Context, argument: click.Parameter, begun: str) -> list[str]:
+    return [name for name in profiles.list_names() if name.startswith(begun)]
 
 
 def _check_exists(name: str) -> None:
-    if name not in profiles.names():
+    if name not in profiles.list_names():
         raise CliError(f"there is no profile {name!r}", "`logeion profile ls` lists the profiles", NOT_FOUND)
 
 
-def _asked(key: str) -> str:
-    if person_at_stdin():
+def _prompt_for_secret(key: str) -> str:
+    if stdin_is_terminal():
         return str(click.prompt(key, hide_input=True, err=True))
     if not (value := sys.stdin.readline().rstrip("\r\n") if sys.stdin else ""):
         raise click.UsageError(f"--ask {key}: stdin has no line with the value")
@@ -50,7 +50,7 @@ def profile() -> None:
 
 
 @profile.command("set")
-@click.argument("name", callback=_name)
+@click.argument("name", callback=_validate_profile_name)
 @click.argument("pairs", nargs=-1, metavar="KEY=VALUE…")
 @click.option("--from", "file", metavar="FILE", help="Take the properties of a client.properties file.")
 @click.option("--ask", multiple=True, metavar="KEY", help="Ask for this value, or read it from stdin.")
@@ -65,27 +65,27 @@ def set_(name: str, pairs: tuple[str, ...], file: str | None, ask: tuple[str, ..
     Other keys of a file, such as acks, are ignored. But a command refuses a profile whose address or security settings
     are misspelt, unsupported or contradictory, and names the key.
     """
-    from logeion.client.profile_keys import dotted
+    from logeion.client.profile_keys import to_dotted_key
 
-    typed = key_values(pairs, "property") | {key: _asked(key) for key in ask}
+    typed = parse_key_values(pairs, "property") | {key: _prompt_for_secret(key) for key in ask}
     profiles.Profile(name, typed).settings(strict=True)
-    properties = dict(profiles.load(name).properties) if name in profiles.names() else {}
+    properties = dict(profiles.load(name).properties) if name in profiles.list_names() else {}
     for layer in (profiles.load(file).properties if file else {}, typed):
-        replaced = set(map(dotted, layer))
+        replaced = set(map(to_dotted_key, layer))
         if replaced.intersection(ADDRESS_KEYS):
             replaced.update(ADDRESS_KEYS)
         # A setting has several names, and the last line counts.
-        properties = {key: value for key, value in properties.items() if dotted(key) not in replaced}
+        properties = {key: value for key, value in properties.items() if to_dotted_key(key) not in replaced}
         for key, value in layer.items():
             is_path = PATH.search(key) and value not in ("", "probe")
-            properties[key] = os.path.abspath(user_path(value)) if is_path else value
+            properties[key] = os.path.abspath(expand_user_path(value)) if is_path else value
     path = profiles.path_of(name)
     kept = {key: value for key, value in properties.items() if key not in unset}
-    _write(path, javaproperties.dumps(kept, timestamp=False))
-    say(f"wrote {path}")
+    _write_private_file(path, javaproperties.dumps(kept, timestamp=False))
+    print_out(f"wrote {path}")
 
 
-def _write(path: Path, text: str) -> None:
+def _write_private_file(path: Path, text: str) -> None:
     """Replaces the file by one that only its owner can read."""
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -99,7 +99,7 @@ def _write(path: Path, text: str) -> None:
 
 
 @profile.command()
-@click.argument("name", required=False, shell_complete=_known)
+@click.argument("name", required=False, shell_complete=_complete_profile_name)
 @click.option("--none", is_flag=True, help="Use no profile any more.")
 def use(name: str | None, none: bool) -> None:
     """Use profile NAME for all commands that name no cluster by an option or in the environment.
@@ -111,19 +111,19 @@ def use(name: str | None, none: bool) -> None:
     if none == (name is not None):
         raise click.UsageError("give either the name of a profile or --none")
     if name is None:
-        _write(profiles.in_use_file(), "")
-        say("no profile is in use")
+        _write_private_file(profiles.active_profile_file(), "")
+        print_out("no profile is in use")
         return
     _check_exists(name)
     chosen = profiles.load(name)
     chosen.check_address()
     if not chosen.bootstrap:
         raise CliError(f"profile {name} has no address", f"logeion profile set {name} bootstrap.servers=HOST:PORT")
-    _write(profiles.in_use_file(), name + "\n")
-    say(f"using {name} at {chosen.bootstrap}")
+    _write_private_file(profiles.active_profile_file(), name + "\n")
+    print_out(f"using {name} at {chosen.bootstrap}")
     if profiles.VARIABLE in os.environ or os.environ.get("LOGEION_BOOTSTRAP"):
         variable = profiles.VARIABLE if profiles.VARIABLE in os.environ else "LOGEION_BOOTSTRAP"
-        note(f"note: {variable} is set here, and counts first; to use the profile: unset {variable}")
+        print_err(f"note: {variable} is set here, and counts first; to use the profile: unset {variable}")
 
 
 @profile.command()
@@ -133,9 +133,9 @@ def ls(output: str) -> None:
     columns = ["profile", "bootstrap", "protocol"]
     rows = [
         (profile.source, profile.bootstrap or None, profile.values.get("security.protocol", "PLAINTEXT"))
-        for profile in map(profiles.load, profiles.names())
+        for profile in map(profiles.load, profiles.list_names())
     ]
-    used = profiles.in_use()
+    used = profiles.active_profile_name()
     if output == "json":
         print_json([dict(zip(columns, row, strict=True)) | {"in_use": row[0] == used} for row in rows])
     else:
@@ -143,7 +143,7 @@ def ls(output: str) -> None:
 
 
 @profile.command()
-@click.argument("name", shell_complete=_known)
+@click.argument("name", shell_complete=_complete_profile_name)
 @output_option
 def show(name: str, output: str) -> None:
     """Show profile NAME, without its secrets."""
@@ -158,12 +158,12 @@ def show(name: str, output: str) -> None:
 
 
 @profile.command()
-@click.argument("name", callback=_name, shell_complete=_known)
+@click.argument("name", callback=_validate_profile_name, shell_complete=_complete_profile_name)
 def delete(name: str) -> None:
     """Delete profile NAME."""
     _check_exists(name)
     profiles.path_of(name).unlink()
-    say(f"deleted {name}")
-    if name == profiles.in_use():
-        _write(profiles.in_use_file(), "")
-        say("no profile is in use")
+    print_out(f"deleted {name}")
+    if name == profiles.active_profile_name():
+        _write_private_file(profiles.active_profile_file(), "")
+        print_out("no profile is in use")

@@ -7,24 +7,24 @@ from typing import TYPE_CHECKING
 
 import click
 
-from logeion.cli.admin.settings import group_settings, print_settings, settings_options
-from logeion.cli.admin.targets import preview_option, target_options, time_of
+from logeion.cli.admin.settings import make_group_config_action, print_settings, settings_options
+from logeion.cli.admin.targets import parse_time_option, preview_option, target_options
 from logeion.cli.kit.common import (
     CliError,
     confirm,
     connection_options,
-    count,
     delete_each,
-    name_cluster,
+    format_count,
     output_option,
     print_json,
     print_table,
+    print_target_cluster,
     run_admin,
     run_client,
     yes_option,
 )
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin, say
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_err, print_out, stdin_is_terminal, stdout_is_terminal
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin, ConfigValue
@@ -43,21 +43,21 @@ def queue() -> None:
     """Show and steer queues (share groups), and send dead letters back."""
 
 
-def _totals(backlogs: Collection[Backlog]) -> dict[str, int | None]:
+def _sum_backlogs(backlogs: Collection[Backlog]) -> dict[str, int | None]:
     """The sum of each figure over the partitions that the queue has begun; None if one of them lacks the figure."""
     columns = {name: [getattr(row, name) for row in backlogs if row.start_offset is not None] for name in FIGURES}
     return {name: sum(column) if column and None not in column else None for name, column in columns.items()}
 
 
-async def _existing(admin: Admin, name: str) -> GroupInfo:
+async def _require_queue(admin: Admin, name: str) -> GroupInfo:
     """The queue. Raises a CliError with the nearest name if it does not exist."""
-    from logeion.cli.kit.names import no_queue
+    from logeion.cli.kit.names import queue_not_found_error
     from logeion.errors import GroupIdNotFoundError
 
     try:
         return await admin.queue(name)
     except GroupIdNotFoundError:
-        raise await no_queue(admin, name) from None
+        raise await queue_not_found_error(admin, name) from None
 
 
 @queue.command()
@@ -70,17 +70,17 @@ def setup(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     The queue need not exist yet, and then begins at the oldest record. Settings that it has already stay.
     """
 
-    async def work(cluster: Cluster) -> list[ConfigValue]:
+    async def set_up_queue(cluster: Cluster) -> list[ConfigValue]:
         from logeion.client.admin.queue_setup import QueueSetup
         from logeion.client.admin.queues import AUTO_OFFSET_RESET
 
         queue_setup = QueueSetup(cluster, name)
         if await queue_setup.is_new():
-            await queue_setup.add({AUTO_OFFSET_RESET: "earliest"})
-        await queue_setup.make_safe()
-        return [setting for setting in await queue_setup.settings() if setting.source == "group"]
+            await queue_setup.add_missing_settings({AUTO_OFFSET_RESET: "earliest"})
+        await queue_setup.apply_safe_defaults()
+        return [setting for setting in await queue_setup.fetch_settings() if setting.source == "group"]
 
-    print_settings(run_client(bootstrap, timeout_s, work), output)
+    print_settings(run_client(bootstrap, timeout_s, set_up_queue), output)
 
 
 @queue.command()
@@ -89,22 +89,22 @@ def setup(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 def ls(output: str, bootstrap: str, timeout_s: float) -> None:
     """List the queues with their workers and unfinished jobs."""
 
-    async def work(admin: Admin) -> list[dict[str, object]]:
-        from logeion.cli.admin.lag import together
+    async def fetch_queue_rows(admin: Admin) -> list[dict[str, object]]:
+        from logeion.cli.admin.lag import gather_in_batches
         from logeion.errors import GroupAuthorizationFailedError, GroupIdNotFoundError
 
         states = {listed.group: listed.state for listed in await admin.queues()}
 
-        async def row(name: str) -> dict[str, object]:
+        async def fetch_queue_row(name: str) -> dict[str, object]:
             try:
                 workers, backlog = len((await admin.queue(name)).members), await admin.queue_backlog(name)
             except (GroupIdNotFoundError, GroupAuthorizationFailedError):  # just deleted, or only to be listed
                 workers, backlog = None, {}
-            return {"queue": name, "state": states[name], "workers": workers, **_totals(backlog.values())}
+            return {"queue": name, "state": states[name], "workers": workers, **_sum_backlogs(backlog.values())}
 
-        return await together(row, list(states))
+        return await gather_in_batches(fetch_queue_row, list(states))
 
-    rows = run_admin(bootstrap, timeout_s, work)
+    rows = run_admin(bootstrap, timeout_s, fetch_queue_rows)
     if output == "json":
         print_json(rows)
     else:
@@ -123,30 +123,30 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     is shown as unknown.
     """
 
-    async def work(admin: Admin) -> tuple[GroupInfo, dict[TopicPartition, Backlog]]:
-        return await _existing(admin, name), await admin.queue_backlog(name)
+    async def fetch_queue_and_backlog(admin: Admin) -> tuple[GroupInfo, dict[TopicPartition, Backlog]]:
+        return await _require_queue(admin, name), await admin.queue_backlog(name)
 
-    info, backlog = run_admin(bootstrap, timeout_s, work)
+    info, backlog = run_admin(bootstrap, timeout_s, fetch_queue_and_backlog)
     rows = [
         {**where._asdict(), "start": row.start_offset, **{figure: getattr(row, figure) for figure in FIGURES}}
         for where, row in backlog.items()
     ]
     workers = [{"worker": member.member_id, "client": member.client_id, "host": member.host} for member in info.members]
     if archiving := sum(row.archiving or 0 for row in backlog.values()):
-        note(
-            f"warning: {count(archiving, 'dead letter')} not written yet. If that lasts, check that their topic exists "
+        print_err(
+            f"warning: {format_count(archiving, 'dead letter')} not written yet. If that lasts, check that their topic exists "
             "and has errors.deadletterqueue.group.enable=true"
         )
     if deleted := sum(row.deleted or 0 for row in backlog.values()):
-        note(
-            f"warning: retention or a trim has deleted {count(deleted, 'unfinished job')}. "
+        print_err(
+            f"warning: retention or a trim has deleted {format_count(deleted, 'unfinished job')}. "
             "Give the topic a retention.ms above the longest wait of a job"
         )
     if output == "json":
         about = {"queue": name, "state": info.state, "coordinator": info.coordinator}
-        print_json({**about, **_totals(backlog.values()), "workers": workers, "partitions": rows})
+        print_json({**about, **_sum_backlogs(backlog.values()), "workers": workers, "partitions": rows})
         return
-    say(f"{name}: {info.state}, {count(len(workers), 'worker')}, coordinated by node {info.coordinator}")
+    print_out(f"{name}: {info.state}, {format_count(len(workers), 'worker')}, coordinated by node {info.coordinator}")
     print_table(["topic", "partition", "start", *FIGURES], [list(row.values()) for row in rows])
     if workers:
         print_table(["worker", "client", "host"], [list(worker.values()) for worker in workers])
@@ -161,7 +161,7 @@ def config(
     name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
 ) -> None:
     """Show or change the settings of queue NAME. The queue need not exist yet."""
-    found = run_client(bootstrap, timeout_s, group_settings("queue", name, changes, unset))
+    found = run_client(bootstrap, timeout_s, make_group_config_action("queue", name, changes, unset))
     print_settings([setting for setting in found if not setting.name.startswith(("consumer.", "streams."))], output)
 
 
@@ -186,36 +186,36 @@ def reset(
     """Move the start of queue NAME: all records from there on become new jobs. The queue must have no workers."""
     if [to_earliest, to_latest, to_offset is not None, to_time is not None].count(True) != 1:
         raise click.UsageError("give exactly one of --to-earliest, --to-latest, --to-offset and --to-time")
-    when = time_of(to_time)
+    when = parse_time_option(to_time)
 
-    async def plan(cluster: Cluster) -> dict[TopicPartition, tuple[int | None, int]]:
-        from logeion.cli.kit.names import named
+    async def plan_reset(cluster: Cluster) -> dict[TopicPartition, tuple[int | None, int]]:
+        from logeion.cli.kit.names import resolve_partitions
         from logeion.client.admin.admin import Admin
-        from logeion.client.admin.places import Place, find_place
+        from logeion.client.admin.places import Place, resolve_target_offsets
 
         admin = Admin(cluster)
         # With topics, a reset may also create the queue.
         exists = not topics or any(listed.group == name for listed in await admin.queues())
-        if exists and (workers := (await _existing(admin, name)).members):
+        if exists and (workers := (await _require_queue(admin, name)).members):
             raise CliError(
-                f"queue {name!r} has {count(len(workers), 'worker')}",
-                f"stop the workers first; `{again(f'queue describe {name}')}` shows them",
+                f"queue {name!r} has {format_count(len(workers), 'worker')}",
+                f"stop the workers first; `{format_cli_command(f'queue describe {name}')}` shows them",
             )
         backlog = await admin.queue_backlog(name) if exists else {}
-        wanted = await named(cluster, topics) if topics else list(backlog)
-        found = await find_place(cluster, wanted, Place(to_earliest, to_offset, when))
+        wanted = await resolve_partitions(cluster, topics) if topics else list(backlog)
+        found = await resolve_target_offsets(cluster, wanted, Place(to_earliest, to_offset, when))
         return {
             where: (backlog[where].start_offset if where in backlog else None, placed.offset)
             for where, placed in found.items()
         }
 
-    moves = run_client(bootstrap, timeout_s, plan)
+    moves = run_client(bootstrap, timeout_s, plan_reset)
     columns, rows = ("topic", "partition", "start", "new"), [(*where, *move) for where, move in moves.items()]
     if output != "json":
         print_table(columns, rows)
     if not moves:
-        note(f"queue {name!r} has not read any topic yet; name topics with -t")
-    elif yes := _agreed(yes, output, "Move the start?", "move the start"):
+        print_err(f"queue {name!r} has not read any topic yet; name topics with -t")
+    elif yes := _confirm_change(yes, output, "Move the start?", "move the start"):
         offsets = {where: new for where, (_, new) in moves.items()}
         run_admin(bootstrap, timeout_s, lambda admin: admin.reset_queue(name, offsets))
     if output == "json":
@@ -228,11 +228,11 @@ def reset(
         )
 
 
-def _agreed(yes: bool, output: str, question: str, action: str) -> bool:
-    name_cluster()
-    if yes or (output != "json" and person_at_stdin() and on_terminal() and click.confirm(question)):
+def _confirm_change(yes: bool, output: str, question: str, action: str) -> bool:
+    print_target_cluster()
+    if yes or (output != "json" and stdin_is_terminal() and stdout_is_terminal() and click.confirm(question)):
         return True
-    note(f"nothing was changed; add --yes to {action}")
+    print_err(f"nothing was changed; add --yes to {action}")
     return False
 
 
@@ -256,7 +256,7 @@ def delete(
     async def delete_one(cluster: Cluster, name: str) -> None:
         from logeion.client.admin.admin import Admin
 
-        await _existing(Admin(cluster), name)
+        await _require_queue(Admin(cluster), name)
         await Admin(cluster).delete_queue(name, topics=topics or None)
 
     delete_each(names, delete_one, output, bootstrap, timeout_s, f"the progress{where} of " if topics else "")
@@ -279,22 +279,23 @@ def letters(name: str, limit: int, output: str, bootstrap: str, timeout_s: float
     """List the newest dead letters of queue NAME, and why each job died."""
     import msgspec
 
-    async def work(admin: Admin) -> list[DeadLetter]:
-        await _existing(admin, name)
+    async def fetch_dead_letters(admin: Admin) -> list[DeadLetter]:
+        await _require_queue(admin, name)
         return await admin.dead_letters(name, limit=limit)
 
-    found = run_admin(bootstrap, timeout_s, work)
+    found = run_admin(bootstrap, timeout_s, fetch_dead_letters)
     if output == "json":
         print_json(msgspec.to_builtins(found))
         return
     states = {True: "redriven", False: "dead", None: None}
     rows = [
-        (row.topic, row.partition, row.offset, row.delivery_count, states[row.redriven], _why(row)) for row in found
+        (row.topic, row.partition, row.offset, row.delivery_count, states[row.redriven], _format_failure_reason(row))
+        for row in found
     ]
     print_table(["topic", "partition", "offset", "attempts", "state", "reason"], rows)
 
 
-def _why(letter: DeadLetter) -> str:
+def _format_failure_reason(letter: DeadLetter) -> str:
     text, attempt = ": ".join(filter(None, (letter.exception, letter.reason))), letter.reason_delivery_count
     return f"{text} (attempt {attempt})" if text and attempt != letter.delivery_count else text or letter.message
 
@@ -319,16 +320,18 @@ def redrive(
 ) -> None:
     """Send the dead letters of queue NAME back as new records. The letters stay, and a group marks the sent ones."""
 
-    async def plan(cluster: Cluster) -> tuple[Redriven, list[str]]:
+    async def plan_redrive(cluster: Cluster) -> tuple[Redriven, list[str]]:
         from logeion.client.admin.admin import Admin
-        from logeion.client.admin.redrive_harms import harms_of
+        from logeion.client.admin.redrive_harms import find_redrive_side_effects
 
         admin = Admin(cluster)
-        await _existing(admin, name)
+        await _require_queue(admin, name)
         found = await admin.redrive_queue(name, to=topic, limit=limit, dry_run=True)
-        return found, [] if force else await harms_of(cluster, name, found.sent, lambda text: note(f"warning: {text}"))
+        return found, [] if force else await find_redrive_side_effects(
+            cluster, name, found.sent, lambda text: print_err(f"warning: {text}")
+        )
 
-    result, harms = run_client(bootstrap, timeout_s, plan)
+    result, harms = run_client(bootstrap, timeout_s, plan_redrive)
     if harms:
         raise CliError(
             f"nothing was sent: {'; '.join(harms)}",
@@ -337,16 +340,16 @@ def redrive(
     if output != "json":
         print_table(["topic", "jobs"], sorted(result.sent.items()))
     if not result.sent and not result.empty:
-        note(f"queue {name!r} has no new dead letters")
-    elif yes := _agreed(yes, output, "Send these jobs?", "send the jobs"):
+        print_err(f"queue {name!r} has no new dead letters")
+    elif yes := _confirm_change(yes, output, "Send these jobs?", "send the jobs"):
         planned = sum(result.sent.values()) + result.empty
         result = run_admin(bootstrap, timeout_s, lambda admin: admin.redrive_queue(name, to=topic, limit=planned))
     if output == "json":
         print_json({"queue": name, "done": yes and bool(result.sent), "sent": result.sent, "empty": result.empty})
     elif yes and result.sent:
-        say(f"sent {count(sum(result.sent.values()), 'job')}")
+        print_out(f"sent {format_count(sum(result.sent.values()), 'job')}")
     if result.empty:
         raise CliError(
-            f"{count(result.empty, 'dead letter')} cannot be sent: no copy of the job, and the original is gone",
-            f"`{again(f'queue config {name} --set errors.deadletterqueue.copy.record.enable=true')}` keeps copies",
+            f"{format_count(result.empty, 'dead letter')} cannot be sent: no copy of the job, and the original is gone",
+            f"`{format_cli_command(f'queue config {name} --set errors.deadletterqueue.copy.record.enable=true')}` keeps copies",
         )

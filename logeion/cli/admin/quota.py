@@ -14,13 +14,13 @@ from logeion.cli.kit.common import (
     F,
     connection_options,
     output_option,
+    parse_setting_lists,
     print_json,
     print_table,
     run_admin,
-    setting_values,
 )
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import say
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_out
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
@@ -43,7 +43,7 @@ def _entity_options(command: F) -> F:
     return command
 
 
-def _entity(default: tuple[str, ...], **names: str | None) -> dict[str, str | None]:
+def _entity_from_options(default: tuple[str, ...], **names: str | None) -> dict[str, str | None]:
     from logeion.client.admin.access import DEFAULT
 
     for kind in set(default):
@@ -55,7 +55,7 @@ def _entity(default: tuple[str, ...], **names: str | None) -> dict[str, str | No
     return names
 
 
-def _number(key: str, text: str) -> float:
+def _parse_quota_value(key: str, text: str) -> float:
     found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) ?([kmg]i?|)b?", text.lower())
     if found is None:
         raise click.UsageError(f"{key}={text!r}: write a number, such as 50, 10MB or 512KiB")
@@ -79,11 +79,11 @@ def set_quotas(quotas: tuple[str, ...], bootstrap: str, timeout_s: float, **opti
     closes further connections. Kafka's controller_mutation_rate is refused.
     """
     values, entity = (
-        {key: _number(key, text) for key, text in setting_values(quotas, "quota").items()},
-        _entity(**options),
+        {key: _parse_quota_value(key, text) for key, text in parse_setting_lists(quotas, "quota").items()},
+        _entity_from_options(**options),
     )
     run_admin(bootstrap, timeout_s, lambda admin: admin.set_quota(values, **entity))
-    say(f"set {', '.join(f'{key}={value:.15g}' for key, value in values.items())}")
+    print_out(f"set {', '.join(f'{key}={value:.15g}' for key, value in values.items())}")
 
 
 @quota.command()
@@ -110,9 +110,9 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
 @_entity_options
 def delete(keys: tuple[str, ...], bootstrap: str, timeout_s: float, **options: Any) -> None:
     """Delete the quotas KEYS of a user, client id or address; without KEYS, all of its quotas."""
-    entity = _entity(**options)
+    entity = _entity_from_options(**options)
 
-    async def work(admin: Admin) -> list[str]:
+    async def delete_quotas(admin: Admin) -> list[str]:
         own = [
             quota
             for quota in await admin.quotas()
@@ -120,8 +120,8 @@ def delete(keys: tuple[str, ...], bootstrap: str, timeout_s: float, **options: A
         ]
         present = [key for quota in own for key in quota.values]
         if not present or not set(keys).issubset(present):
-            raise CliError("there is no such quota", f"`{again('quota ls')}` lists the quotas", NOT_FOUND)
+            raise CliError("there is no such quota", f"`{format_cli_command('quota ls')}` lists the quotas", NOT_FOUND)
         await admin.set_quota(dict.fromkeys(keys or present), **entity)
         return [*(keys or present)]
 
-    say(f"deleted {', '.join(run_admin(bootstrap, timeout_s, work))}")
+    print_out(f"deleted {', '.join(run_admin(bootstrap, timeout_s, delete_quotas))}")

@@ -13,16 +13,16 @@ from logeion.cli.kit.common import (
     TIMEOUT,
     CliError,
     connection_options,
-    count,
+    format_count,
     output_option,
     print_json,
     print_table,
     run_client,
 )
-from logeion.cli.kit.hints import again, hint_for
+from logeion.cli.kit.hints import format_cli_command, hint_for
 from logeion.cli.kit.progress import ProgressBar
-from logeion.cli.kit.terminal import say
-from logeion.cli.kit.units import rate_of
+from logeion.cli.kit.terminal import print_out
+from logeion.cli.kit.units import parse_byte_rate
 
 if TYPE_CHECKING:
     from logeion.client.admin.operations import Operations, PartitionState, Reassignment
@@ -69,50 +69,59 @@ def reassign(
         if partitions or nodes is not None or cancel:
             raise click.UsageError("--unthrottle removes all throttles; it takes no partitions, --to or --cancel")
         run_client(bootstrap, timeout_s, _unthrottle)
-        _say_lifted(output)
+        _print_throttle_removed(output)
         return
-    limit = None if rate is None else rate_of(rate)
+    limit = None if rate is None else parse_byte_rate(rate)
     if nodes is None and not cancel:
         if partitions:
             raise click.UsageError(
                 "say where to move the partitions with --to NODE,…, or cancel their moves with --cancel"
             )
-        _show_moves(run_client(bootstrap, timeout_s, _moves), output)
+        _print_reassignments(run_client(bootstrap, timeout_s, _list_reassignments), output)
         return
     if nodes is not None and cancel:
         raise click.UsageError("give either --to or --cancel")
     if not partitions:
         raise click.UsageError("name the partitions: TOPIC or TOPIC:PARTITION")
-    target = None if nodes is None else _node_list(nodes)
+    target = None if nodes is None else _parse_node_ids(nodes)
 
-    async def work(cluster: Cluster) -> dict[TopicPartition, KafkaError | None]:
-        from logeion.cli.kit.names import named
+    async def alter_reassignments(cluster: Cluster) -> dict[TopicPartition, KafkaError | None]:
+        from logeion.cli.kit.names import resolve_partitions
         from logeion.client.admin.operations import Operations
-        from logeion.client.admin.throttling import Throttling, moves_of
+        from logeion.client.admin.throttling import Throttling, plan_replica_moves
         from logeion.errors import UnknownTopicOrPartitionError
 
         operations = Operations(cluster)
-        wanted = await named(cluster, partitions)
+        wanted = await resolve_partitions(cluster, partitions)
         moves: Moves = {}
         if limit is not None and target is not None:
             # The limit is set before the moves begin, or their first seconds would run at full speed.
-            moves = moves_of(
-                [partition for partition in await operations.partitions() if _key(partition) in wanted], target
+            moves = plan_replica_moves(
+                [
+                    partition
+                    for partition in await operations.describe_partitions()
+                    if _partition_key(partition) in wanted
+                ],
+                target,
             )
-            await Throttling(cluster).limit(moves, limit)
-        results = await operations.reassign(dict.fromkeys(wanted, target))
+            await Throttling(cluster).set_throttles(moves, limit)
+        results = await operations.reassign_partitions(dict.fromkeys(wanted, target))
         if wait:
-            await _done(operations, wanted, timeout_s, throttled=bool(moves))
-            deleted = set(wanted) - set(map(_key, await operations.partitions()))
+            await _wait_for_reassignments(operations, wanted, timeout_s, throttled=bool(moves))
+            deleted = set(wanted) - set(map(_partition_key, await operations.describe_partitions()))
             results |= dict.fromkeys(deleted, UnknownTopicOrPartitionError("the topic was deleted during the move"))
         if moves and wait:
-            await Throttling(cluster).lift(moves, rates=not await operations.reassignments())
+            await Throttling(cluster).remove_throttles(moves, rates=not await operations.list_reassignments())
         return results
 
-    tell(run_client(bootstrap, timeout_s, work), "cancelled" if cancel else "moved" if wait else "moving", output)
+    print_partition_results(
+        run_client(bootstrap, timeout_s, alter_reassignments),
+        "cancelled" if cancel else "moved" if wait else "moving",
+        output,
+    )
 
 
-def _key(partition: PartitionState) -> tuple[str, int]:
+def _partition_key(partition: PartitionState) -> tuple[str, int]:
     return partition.topic, partition.partition
 
 
@@ -121,52 +130,60 @@ async def _unthrottle(cluster: Cluster) -> None:
     from logeion.client.admin.throttling import Throttling
 
     operations = Operations(cluster)
-    topics = {partition.topic for partition in await operations.partitions()}
-    await Throttling(cluster).lift_all(topics, (node.node for node in (await operations.describe()).nodes))
+    topics = {partition.topic for partition in await operations.describe_partitions()}
+    await Throttling(cluster).remove_all_throttles(
+        topics, (node.node for node in (await operations.describe_cluster()).nodes)
+    )
 
 
-def _say_lifted(output: str) -> None:
+def _print_throttle_removed(output: str) -> None:
     if output == "json":
         print_json({"throttled": False})
     else:
-        say("no replica is throttled any more")
+        print_out("no replica is throttled any more")
 
 
-async def _done(operations: Operations, wanted: list[TopicPartition], timeout_s: float, throttled: bool) -> None:
+async def _wait_for_reassignments(
+    operations: Operations, wanted: list[TopicPartition], timeout_s: float, throttled: bool
+) -> None:
     """Waits until all moves of these partitions are finished. Raises CliError after ``timeout_s``."""
     until = time.monotonic() + timeout_s
     with ProgressBar(len(wanted)) as progress:
         while left := [
             reassignment
-            for reassignment in await operations.reassignments()
+            for reassignment in await operations.list_reassignments()
             if (reassignment.topic, reassignment.partition) in wanted
         ]:
             if time.monotonic() > until:
-                lift = f"; remove the throttle later: `{again('cluster reassign --unthrottle')}`" if throttled else ""
+                lift = (
+                    f"; remove the throttle later: `{format_cli_command('cluster reassign --unthrottle')}`"
+                    if throttled
+                    else ""
+                )
                 raise CliError(
-                    f"not moved within {timeout_s:g} s: {count(len(left), 'partition')} of {len(wanted)}",
-                    f"the moves go on, and `{again('cluster reassign')}` shows them{lift}",
+                    f"not moved within {timeout_s:g} s: {format_count(len(left), 'partition')} of {len(wanted)}",
+                    f"the moves go on, and `{format_cli_command('cluster reassign')}` shows them{lift}",
                     TIMEOUT,
                 )
             done = len(wanted) - len(left)
-            progress.at(done, f"{done} of {count(len(wanted), 'partition')} moved")
+            progress.update(done, f"{done} of {format_count(len(wanted), 'partition')} moved")
             await asyncio.sleep(LOOK_S)
 
 
-def _node_list(text: str) -> list[int]:
+def _parse_node_ids(text: str) -> list[int]:
     items = [item.strip() for item in text.split(",")]
     if not all(item.isascii() and item.isdigit() for item in items):
         raise click.UsageError(f"--to {text!r}: write node numbers, separated by commas")
     return [int(item) for item in items]
 
 
-async def _moves(cluster: Cluster) -> list[Reassignment]:
+async def _list_reassignments(cluster: Cluster) -> list[Reassignment]:
     from logeion.client.admin.operations import Operations
 
-    return await Operations(cluster).reassignments()
+    return await Operations(cluster).list_reassignments()
 
 
-def _show_moves(moves: list[Reassignment], output: str) -> None:
+def _print_reassignments(moves: list[Reassignment], output: str) -> None:
     if output == "json":
         print_json(
             [
@@ -194,7 +211,7 @@ def _show_moves(moves: list[Reassignment], output: str) -> None:
     )
 
 
-def tell(results: dict[TopicPartition, KafkaError | None], done: str, output: str) -> None:
+def print_partition_results(results: dict[TopicPartition, KafkaError | None], done: str, output: str) -> None:
     """Prints the result of each partition. Raises CliError if one of them failed."""
     if output == "json":
         print_json(
@@ -211,9 +228,9 @@ def tell(results: dict[TopicPartition, KafkaError | None], done: str, output: st
     else:
         for where, error in sorted(results.items()):
             if error is None:
-                say(f"{done} {where.topic}-{where.partition}")
+                print_out(f"{done} {where.topic}-{where.partition}")
         if not results:
-            say("nothing to do")
+            print_out("nothing to do")
     failed = [(where, error) for where, error in sorted(results.items()) if error is not None]
     if failed:
         message = "; ".join(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from logeion.cli.kit.common import F, name_cluster, print_json, print_table, setting_values
+from logeion.cli.kit.common import F, parse_setting_lists, print_json, print_table, print_target_cluster
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import ConfigValue
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def settings_options(command: F) -> F:
-    """--set and --unset; see ``wanted_settings``."""
+    """--set and --unset; see ``parse_setting_changes``."""
     command = click.option(
         "--unset", multiple=True, metavar="KEY", help="Reset a setting to its default; may be repeated."
     )(command)
@@ -24,39 +24,39 @@ def settings_options(command: F) -> F:
     )(command)
 
 
-def wanted_settings(changes: Iterable[str], unset: Iterable[str]) -> tuple[dict[str, str], list[str]]:
+def parse_setting_changes(changes: Iterable[str], unset: Iterable[str]) -> tuple[dict[str, str], list[str]]:
     """The values to set, and the names to reset. Raises a usage error."""
-    wanted, keys = setting_values(changes, "--set"), ",".join(unset).replace(",", " ").split()
+    wanted, keys = parse_setting_lists(changes, "--set"), ",".join(unset).replace(",", " ").split()
     if wanted or keys:
-        name_cluster()  # a shorter retention destroys data too
+        print_target_cluster()  # a shorter retention destroys data too
     return wanted, keys
 
 
-def check_unset(keys: Iterable[str], known: Iterable[ConfigValue], noun: str) -> None:
+def check_unset_keys(keys: Iterable[str], known: Iterable[ConfigValue], noun: str) -> None:
     """Raises a usage error for a name that is no setting. A broker accepts the reset of any name."""
     if unknown := set(keys) - {setting.name for setting in known}:
         raise click.UsageError(f"--unset {min(unknown)}: a {noun} has no such setting")
 
 
-def group_settings(
+def make_group_config_action(
     noun: str, name: str, changes: Iterable[str], unset: Iterable[str]
 ) -> Callable[[Cluster], Coroutine[Any, Any, list[ConfigValue]]]:
     """The work that changes the settings of a consumer group or a queue, and returns all of them."""
-    wanted, keys = wanted_settings(changes, unset)
+    wanted, keys = parse_setting_changes(changes, unset)
 
-    async def work(cluster: Cluster) -> list[ConfigValue]:
+    async def alter_and_fetch_configs(cluster: Cluster) -> list[ConfigValue]:
         from logeion.client.admin.admin import Admin
         from logeion.client.admin.controller import Controller
 
         admin = Admin(cluster)
         if keys:
-            check_unset(keys, await admin.queue_configs(name), noun)
+            check_unset_keys(keys, await admin.queue_configs(name), noun)
         if not (wanted or keys):
             return await admin.queue_configs(name)
         await admin.alter_queue(name, set_values=wanted, unset=keys)
         return await admin.queue_configs(name, node=Controller(cluster).node)
 
-    return work
+    return alter_and_fetch_configs
 
 
 def print_settings(values: Sequence[ConfigValue], output: str) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from logeion.cli.kit.common import F, milliseconds
+from logeion.cli.kit.common import F, parse_timestamp_ms
 
 _OPTIONS = (
     click.option(
@@ -31,10 +31,10 @@ def preview_option(command: F) -> F:
     return click.option("-y", "--yes", is_flag=True, help=text)(command)
 
 
-def time_of(text: str | None, option: str = "--to-time", warn_below: float = 1 << 63) -> int | None:
+def parse_time_option(text: str | None, option: str = "--to-time", warn_below: float = 1 << 63) -> int | None:
     """The option's time in milliseconds since 1970. A time without a zone is local time. Raises click.UsageError."""
     try:
-        return None if text is None else milliseconds(text, warn_below)
+        return None if text is None else parse_timestamp_ms(text, warn_below)
     except ValueError as cause:
         raise click.UsageError(
             f"{option} {text!r}: {cause}; write 2026-11-01T12:30, or milliseconds since 1970"

@@ -8,26 +8,26 @@ from typing import TYPE_CHECKING
 import click
 
 from logeion.cli.admin.producers import producers
-from logeion.cli.admin.settings import check_unset, print_settings, settings_options, wanted_settings
+from logeion.cli.admin.settings import check_unset_keys, parse_setting_changes, print_settings, settings_options
 from logeion.cli.admin.trim import trim
 from logeion.cli.kit.common import (
     CliError,
     as_cli_error,
     confirm,
     connection_options,
-    count,
     delete_each,
+    format_count,
+    format_size,
     output_option,
+    parse_setting_lists,
     print_json,
     print_table,
-    raise_each,
     run_client,
-    setting_values,
-    size_text,
+    show_errors_raise_last,
     yes_option,
 )
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import ConfigValue
@@ -87,11 +87,11 @@ def create(
     """
     for number in filter(str.isdecimal, names[1:]):
         raise click.UsageError(f"write -p {number} for the partitions; a topic named {number} must stand first")
-    settings = setting_values(configs, "--config")
+    settings = parse_setting_lists(configs, "--config")
     created: list[dict[str, object]] = []
     failed: list[CliError] = []
 
-    async def work(cluster: Cluster) -> None:
+    async def create_topics(cluster: Cluster) -> None:
         from logeion.client.admin.admin import Admin
         from logeion.errors import KafkaError, TopicAuthorizationFailedError
 
@@ -109,16 +109,20 @@ def create(
                 failed.append(as_cli_error(error))
                 continue
             unknown: dict[str, object] = {"topic": name, "topic_id": None, "internal": False, "partitions": None}
-            created.append(_as_object(info) if info else unknown)
+            created.append(_topic_to_dict(info) if info else unknown)
             if output != "json":
-                say(f"created {name} with {count(len(info.partitions), 'partition')}" if info else f"created {name}")
+                print_out(
+                    f"created {name} with {format_count(len(info.partitions), 'partition')}"
+                    if info
+                    else f"created {name}"
+                )
 
-    run_client(bootstrap, timeout_s, work)
+    run_client(bootstrap, timeout_s, create_topics)
     if output == "json" and len(names) > 1:
         print_json(created)
     elif output == "json" and created:
         print_json(created[0])
-    raise_each(failed)
+    show_errors_raise_last(failed)
 
 
 @topic.command()
@@ -131,16 +135,16 @@ def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     Each record takes an offset, also an aborted or a compacted one. So does the end of a transaction.
     """
 
-    async def work(cluster: Cluster) -> tuple[list[TopicInfo], dict[str, TopicSize]]:
+    async def fetch_topics_and_sizes(cluster: Cluster) -> tuple[list[TopicInfo], dict[str, TopicSize]]:
         from logeion.client.admin.admin import Admin
         from logeion.client.admin.sizes import topic_sizes
 
         shown = [info for info in await Admin(cluster).topics() if internal or not info.internal]
         return shown, await topic_sizes(cluster, shown, min(OFFSETS_S, timeout_s / 2))
 
-    shown, sizes = run_client(bootstrap, timeout_s, work)
+    shown, sizes = run_client(bootstrap, timeout_s, fetch_topics_and_sizes)
     if output == "json":
-        print_json([_as_object(info) | sizes[info.name]._asdict() for info in shown])
+        print_json([_topic_to_dict(info) | sizes[info.name]._asdict() for info in shown])
         return
     print_table(
         ["topic", "partitions", "replicas", "leaderless", "offsets", "size"],
@@ -151,7 +155,7 @@ def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
                 max((len(partition.replicas) for partition in info.partitions), default=0),
                 sum(partition.leader < 0 for partition in info.partitions),
                 sizes[info.name].records,
-                size_text(sizes[info.name].size_bytes),
+                format_size(sizes[info.name].size_bytes),
             )
             for info in shown
         ],
@@ -172,25 +176,27 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     tiers: dict[int, PartitionTiers] = {}
     stalled: set[int] = set()
 
-    async def work(cluster: Cluster) -> tuple[TopicInfo, list[PartitionState], int, dict[int, int], dict[int, int]]:
+    async def fetch_topic_details(
+        cluster: Cluster,
+    ) -> tuple[TopicInfo, list[PartitionState], int, dict[int, int], dict[int, int]]:
         import asyncio
 
-        from logeion.cli.kit.names import existing_topic
+        from logeion.cli.kit.names import require_topic
         from logeion.client.admin.operations import Operations
         from logeion.client.admin.probe import find_unwritable
         from logeion.client.admin.tiers import describe_tiers
         from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
         from logeion.errors import LogeionError
 
-        info = await existing_topic(cluster, name)
+        info = await require_topic(cluster, name)
         operations = Operations(cluster)
-        partitions = await operations.partitions([name])
-        least = (await operations.min_in_sync([name])).get(name, 1)
+        partitions = await operations.describe_partitions([name])
+        least = (await operations.fetch_min_insync_replicas([name])).get(name, 1)
         consumer = Consumer(cluster)
         starts: dict[int, int] = {}
         ends: dict[int, int] = {}
 
-        async def ask(leader: int) -> None:
+        async def query_leader(leader: int) -> None:
             # If one leader does not answer, the other partitions are still shown.
             led = [partition.partition for partition in partitions if partition.leader == leader]
             with suppress(LogeionError, TimeoutError):
@@ -202,18 +208,20 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                         (row.partition, row) for row in (await describe_tiers(cluster, leader, name)).partitions
                     )
 
-        await asyncio.gather(*map(ask, {partition.leader for partition in partitions if partition.leader >= 0}))
+        await asyncio.gather(
+            *map(query_leader, {partition.leader for partition in partitions if partition.leader >= 0})
+        )
         return info, partitions, least, starts, ends
 
-    info, partitions, least, starts, ends = run_client(bootstrap, timeout_s, work)
+    info, partitions, least, starts, ends = run_client(bootstrap, timeout_s, fetch_topic_details)
     columns = TIER_COLUMNS if tiers else {}
 
-    def of_tiers(partition: PartitionState) -> dict[str, int | None]:
+    def tier_columns(partition: PartitionState) -> dict[str, int | None]:
         figures = {key: getattr(tiers.get(partition.partition), key, -1) for key in columns}
         return {key: value if value >= 0 else None for key, value in figures.items()}
 
     if output == "json":
-        described = _as_object(info)
+        described = _topic_to_dict(info)
         described["min_in_sync"] = least
         described["partitions"] = [
             {
@@ -224,10 +232,10 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                 "in_sync": list(partition.in_sync),
                 "eligible": None if partition.eligible is None else list(partition.eligible),
                 "offline": list(partition.offline),
-                "state": _state(partition, least, stalled),
+                "state": _partition_health(partition, least, stalled),
                 "start": starts.get(partition.partition),
                 "end": ends.get(partition.partition),
-                **of_tiers(partition),
+                **tier_columns(partition),
             }
             for partition in partitions
         ]
@@ -243,19 +251,24 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                 ",".join(map(str, partition.replicas)),
                 ",".join(map(str, partition.in_sync)) or None,
                 ",".join(map(str, partition.eligible or ())) or None,
-                _state(partition, least, stalled),
+                _partition_health(partition, least, stalled),
                 starts.get(partition.partition),
                 ends.get(partition.partition),
-                *(size_text(value) if key.endswith("bytes") else value for key, value in of_tiers(partition).items()),
+                *(
+                    format_size(value) if key.endswith("bytes") else value
+                    for key, value in tier_columns(partition).items()
+                ),
             )
             for partition in partitions
         ],
     )
     if stalled:
-        note(f"warning: a stalled leader's disk is full, fails or hangs: see `{again('cluster health')}`")
+        print_err(
+            f"warning: a stalled leader's disk is full, fails or hangs: see `{format_cli_command('cluster health')}`"
+        )
 
 
-def _state(partition: PartitionState, least: int, stalled: set[int]) -> str:
+def _partition_health(partition: PartitionState, least: int, stalled: set[int]) -> str:
     """The partition's most serious problem, or "ok"."""
     if partition.leader < 0:
         return "offline"
@@ -275,23 +288,23 @@ def config(
     name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
 ) -> None:
     """Show or change the settings of topic NAME."""
-    wanted, keys = wanted_settings(changes, unset)
+    wanted, keys = parse_setting_changes(changes, unset)
 
-    async def work(cluster: Cluster) -> list[ConfigValue]:
-        from logeion.cli.kit.names import existing_topic
+    async def alter_and_fetch_configs(cluster: Cluster) -> list[ConfigValue]:
+        from logeion.cli.kit.names import require_topic
         from logeion.client.admin.admin import Admin
         from logeion.client.admin.controller import Controller
 
         admin = Admin(cluster)
-        await existing_topic(cluster, name)
+        await require_topic(cluster, name)
         if keys:
-            check_unset(keys, await admin.topic_configs(name), "topic")
+            check_unset_keys(keys, await admin.topic_configs(name), "topic")
         if not (wanted or keys):
             return await admin.topic_configs(name)
         await admin.alter_topic(name, set_values=wanted, unset=keys)
         return await admin.topic_configs(name, node=Controller(cluster).node)
 
-    print_settings(run_client(bootstrap, timeout_s, work), output)
+    print_settings(run_client(bootstrap, timeout_s, alter_and_fetch_configs), output)
 
 
 @topic.command()
@@ -302,18 +315,18 @@ def config(
 def grow(name: str, partitions: int, output: str, bootstrap: str, timeout_s: float) -> None:
     """Grow topic NAME to PARTITIONS in all. New records of a key may go to another partition; old records stay."""
 
-    async def work(cluster: Cluster) -> None:
-        from logeion.cli.kit.names import existing_topic
+    async def add_partitions(cluster: Cluster) -> None:
+        from logeion.cli.kit.names import require_topic
         from logeion.client.admin.admin import Admin
 
-        await existing_topic(cluster, name)
+        await require_topic(cluster, name)
         await Admin(cluster).grow_topic(name, partitions)
 
-    run_client(bootstrap, timeout_s, work)
+    run_client(bootstrap, timeout_s, add_partitions)
     if output == "json":
         print_json({"topic": name, "partitions": partitions})
     else:
-        say(f"{name} has {count(partitions, 'partition')}")
+        print_out(f"{name} has {format_count(partitions, 'partition')}")
 
 
 @topic.command()
@@ -334,19 +347,19 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
     confirm(f"Delete {', '.join(names)} and all records?", yes, unattended=not by_pattern)
 
     async def delete_one(cluster: Cluster, name: str) -> None:
-        from logeion.cli.kit.names import no_topic
+        from logeion.cli.kit.names import topic_not_found_error
         from logeion.client.admin.admin import Admin
         from logeion.errors import UnknownTopicOrPartitionError
 
         try:
             await Admin(cluster).delete_topic(name)
         except UnknownTopicOrPartitionError:
-            raise await no_topic(cluster, name) from None
+            raise await topic_not_found_error(cluster, name) from None
 
     delete_each(names, delete_one, output, bootstrap, timeout_s)
 
 
-def _as_object(info: TopicInfo) -> dict[str, object]:
+def _topic_to_dict(info: TopicInfo) -> dict[str, object]:
     return {
         "topic": info.name,
         "topic_id": info.topic_id,

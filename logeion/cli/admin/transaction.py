@@ -12,15 +12,15 @@ from logeion.cli.kit.common import (
     F,
     confirm,
     connection_options,
-    count,
+    format_count,
     output_option,
     print_json,
     print_table,
     run_admin,
     yes_option,
 )
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
@@ -43,14 +43,14 @@ def transaction() -> None:
     """List, describe and abort transactions."""
 
 
-def hanging_object(found: HangingTransaction) -> dict[str, object]:
+def hanging_transaction_to_dict(found: HangingTransaction) -> dict[str, object]:
     """A hanging transaction for JSON."""
     from msgspec.structs import asdict
 
     return {**asdict(found.producer), "transactional_id": found.transactional_id, "reason": found.reason}
 
 
-def _print(rows: list[dict[str, Any]], columns: list[str], output: str) -> None:
+def _print_rows(rows: list[dict[str, Any]], columns: list[str], output: str) -> None:
     if output == "json":
         print_json(rows)
     else:
@@ -72,10 +72,10 @@ def ls(only_open: bool, hanging: bool, older_than_s: float, output: str, bootstr
     if hanging:
         found = run_admin(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
         columns = ["topic", "partition", "open_from", "producer_id", "reason"]
-        _print([hanging_object(transaction) for transaction in found], columns, output)
+        _print_rows([hanging_transaction_to_dict(transaction) for transaction in found], columns, output)
     else:
         ids = run_admin(bootstrap, timeout_s, lambda admin: admin.transactions(states=OPEN_STATES if only_open else ()))
-        _print(
+        _print_rows(
             [asdict(transactional_id) for transactional_id in ids],
             ["transactional_id", "state", "producer_id", "coordinator"],
             output,
@@ -96,7 +96,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         print_json({**asdict(info), "open_ms": open_ms, "partitions": [tp._asdict() for tp in info.partitions]})
         return
     age = "" if open_ms is None else f", open for {open_ms / 1000:.1f} s"
-    say(
+    print_out(
         f"{name}: {info.state}{age}, timeout {info.timeout_ms / 1000:g} s, "
         f"producer {info.producer_id} in epoch {info.producer_epoch}, coordinated by node {info.coordinator}"
     )
@@ -127,35 +127,35 @@ def abort(
     if info.state != "Ongoing":
         raise CliError(
             f"{name!r} has no transaction to abort: its state is {info.state}",
-            f"`{again('transaction ls --open')}` lists the open transactions",
+            f"`{format_cli_command('transaction ls --open')}` lists the open transactions",
         )
     confirm(f"Abort the transaction of {name!r} and fence its producer?", yes, unattended=False)
     run_admin(bootstrap, timeout_s, lambda admin: admin.abort_transaction(name))
     if output == "json":
         print_json({"transactional_id": name, "fenced_producer_id": info.producer_id})
     else:
-        say(f"fenced the producer of {name}: its uncommitted records are aborted")
+        print_out(f"fenced the producer of {name}: its uncommitted records are aborted")
 
 
 def _abort_hanging(older_than_s: float, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     found = run_admin(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
     orphans = [transaction for transaction in found if transaction.transactional_id is None]
     for transaction in found:
-        note(str(transaction))
+        print_err(str(transaction))
 
-    async def work(admin: Admin) -> None:
+    async def abort_orphans(admin: Admin) -> None:
         for orphan in orphans:
             await admin.abort_hanging_transaction(orphan)
 
     if orphans:
-        confirm(f"Abort {count(len(orphans), 'hanging transaction')}?", yes, unattended=False)
-        run_admin(bootstrap, timeout_s, work)
+        confirm(f"Abort {format_count(len(orphans), 'hanging transaction')}?", yes, unattended=False)
+        run_admin(bootstrap, timeout_s, abort_orphans)
     if output == "json":
-        print_json([hanging_object(orphan) for orphan in orphans])
+        print_json([hanging_transaction_to_dict(orphan) for orphan in orphans])
     else:
-        say(f"aborted {count(len(orphans), 'hanging transaction')}")
+        print_out(f"aborted {format_count(len(orphans), 'hanging transaction')}")
     if left := len(found) - len(orphans):
         raise CliError(
-            f"{count(left, 'transaction')} can only be ended by a coordinator",
-            f"`{again('cluster health')}` says what the coordinator may be waiting for",
+            f"{format_count(left, 'transaction')} can only be ended by a coordinator",
+            f"`{format_cli_command('cluster health')}` says what the coordinator may be waiting for",
         )

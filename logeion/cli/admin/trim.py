@@ -7,22 +7,22 @@ from typing import TYPE_CHECKING
 
 import click
 
-from logeion.cli.admin.targets import time_of
+from logeion.cli.admin.targets import parse_time_option
 from logeion.cli.kit.common import (
     CliError,
     as_cli_error,
     confirm,
     connection_options,
-    count,
+    format_count,
+    format_size,
     output_option,
     print_json,
     print_table,
     run_client,
-    size_text,
     yes_option,
 )
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
     from logeion.client.admin.places import Placed
@@ -64,10 +64,10 @@ def trim(
     if [before_offset is not None, before_time is not None, everything].count(True) != 1:
         raise click.UsageError("give exactly one of --before-offset, --before-time and --all")
     now_ms = time.time() * 1000
-    when = time_of(before_time, "--before-time", warn_below=now_ms)
+    when = parse_time_option(before_time, "--before-time", warn_below=now_ms)
     if when is not None and when > now_ms:
         raise click.UsageError(f"--before-time {before_time} is in the future; --all deletes all records")
-    plan = run_client(bootstrap, timeout_s, lambda cluster: _plan(cluster, topics, before_offset, when))
+    plan = run_client(bootstrap, timeout_s, lambda cluster: _plan_trim(cluster, topics, before_offset, when))
     rows = [(*where, *placed) for where, placed in plan.items()]
     cuts = {where: placed.offset for where, placed in plan.items() if placed.offset > placed.start}
     within_s = min(timeout_s / 2, PREDICT_S) if yes and not dry_run else timeout_s / 2
@@ -75,39 +75,43 @@ def trim(
     if output != "json":
         print_table([column.replace("_", " ") for column in COLUMNS], rows)
     if cuts:
-        _note_effects(effects)
+        _print_trim_effects(effects)
     if cuts and not dry_run:
         offsets = sum(placed.offset - placed.start for placed in plan.values())
         names = ", ".join(dict.fromkeys(where.topic for where in cuts))
-        confirm(f"Delete the records at {count(offsets, 'offset')} of {names}?", yes, unattended=False)
-        run_client(bootstrap, timeout_s, lambda cluster: _cut(cluster, cuts))
+        confirm(f"Delete the records at {format_count(offsets, 'offset')} of {names}?", yes, unattended=False)
+        run_client(bootstrap, timeout_s, lambda cluster: _delete_records(cluster, cuts))
     if output == "json":
         partitions = [dict(zip(COLUMNS, row, strict=True)) for row in rows]
-        print_json({"done": not dry_run, "partitions": partitions, **effects.as_fields()})
+        print_json({"done": not dry_run, "partitions": partitions, **effects.to_json_fields()})
     else:
-        say("dry run: nothing was changed" if dry_run else f"trimmed {count(len(cuts), 'partition')}")
+        print_out("dry run: nothing was changed" if dry_run else f"trimmed {format_count(len(cuts), 'partition')}")
 
 
-def _note_effects(effects: TrimEffects) -> None:
+def _print_trim_effects(effects: TrimEffects) -> None:
     if effects.freed_bytes is None:
-        note("the brokers do not tell how much disk space this frees")
+        print_err("the brokers do not tell how much disk space this frees")
     else:
-        note(f"this frees {size_text(effects.freed_bytes)} for each replica; only whole segments leave the disk")
+        print_err(f"this frees {format_size(effects.freed_bytes)} for each replica; only whole segments leave the disk")
     for group, unread in list(effects.unread.items())[:NAMED_MAX]:
-        note(f"warning: group {group!r} loses {count(unread, 'unread offset')}")
+        print_err(f"warning: group {group!r} loses {format_count(unread, 'unread offset')}")
     if len(effects.unread) > NAMED_MAX:
-        note(f"warning: -o json lists {count(len(effects.unread) - NAMED_MAX, 'more group')} with unread offsets")
+        print_err(
+            f"warning: -o json lists {format_count(len(effects.unread) - NAMED_MAX, 'more group')} with unread offsets"
+        )
     if not effects.all_groups:
-        note("warning: some groups could not be checked, and may lose unread records")
+        print_err("warning: some groups could not be checked, and may lose unread records")
 
 
-async def _plan(
+async def _plan_trim(
     cluster: Cluster, topics: tuple[str, ...], offset: int | None, time_ms: int | None
 ) -> dict[TopicPartition, Placed]:
-    from logeion.cli.kit.names import named
-    from logeion.client.admin.places import Place, find_place
+    from logeion.cli.kit.names import resolve_partitions
+    from logeion.client.admin.places import Place, resolve_target_offsets
 
-    plan = await find_place(cluster, await named(cluster, topics), Place(offset=offset, time_ms=time_ms))
+    plan = await resolve_target_offsets(
+        cluster, await resolve_partitions(cluster, topics), Place(offset=offset, time_ms=time_ms)
+    )
     for where, placed in plan.items():
         # A digit too many must not empty a partition.
         if offset is not None and offset > placed.end:
@@ -118,7 +122,7 @@ async def _plan(
     return plan
 
 
-async def _cut(cluster: Cluster, cuts: dict[TopicPartition, int]) -> None:
+async def _delete_records(cluster: Cluster, cuts: dict[TopicPartition, int]) -> None:
     """Cuts at the offsets that were shown, so the records that have come since then stay."""
     from logeion.client.admin.admin import Admin
     from logeion.errors import LogeionError, PolicyViolationError
@@ -129,6 +133,6 @@ async def _cut(cluster: Cluster, cuts: dict[TopicPartition, int]) -> None:
         except LogeionError as cause:
             error = as_cli_error(cause)
             if isinstance(cause, PolicyViolationError):
-                error.hint = f"`{again(f'topic config {where.topic}')}` shows cleanup.policy, which must have delete"
-            message = f"{error.message}; trimmed before that: {count(done, 'partition')}"
+                error.hint = f"`{format_cli_command(f'topic config {where.topic}')}` shows cleanup.policy, which must have delete"
+            message = f"{error.message}; trimmed before that: {format_count(done, 'partition')}"
             raise CliError(message, error.hint, error.exit_code) from cause

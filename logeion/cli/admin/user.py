@@ -20,8 +20,8 @@ from logeion.cli.kit.common import (
     run_admin,
     yes_option,
 )
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import note, person_at_stdin, say
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_err, print_out, stdin_is_terminal
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
@@ -55,7 +55,7 @@ def _password_options(command: F) -> F:
 
 def _read_password(name: str) -> str:
     """There is no option for the password, because all users of a machine can read command lines."""
-    if person_at_stdin():
+    if stdin_is_terminal():
         return str(click.prompt(f"Password of {name}", hide_input=True, confirmation_prompt=True, err=True))
     line = sys.stdin.buffer.readline(PASSWORD_MAX + 1).rstrip(b"\r\n") if sys.stdin else b""
     if not 0 < len(line) <= PASSWORD_MAX:
@@ -66,35 +66,39 @@ def _read_password(name: str) -> str:
         raise click.UsageError("the password on stdin is not UTF-8") from None
 
 
-def _set(name: str, mechanism: str | None, iterations: int, bootstrap: str, timeout_s: float, *, new: bool) -> None:
+def _read_and_set_password(
+    name: str, mechanism: str | None, iterations: int, bootstrap: str, timeout_s: float, *, new: bool
+) -> None:
     secret = _read_password(name)
 
-    async def work(admin: Admin) -> None:
+    async def store_credentials(admin: Admin) -> None:
         exists = any(user.name == name for user in await admin.users())
         if new and exists:
-            raise CliError(f"user {name!r} exists already", f"`{again('user password NAME')}` changes the password")
+            raise CliError(
+                f"user {name!r} exists already", f"`{format_cli_command('user password NAME')}` changes the password"
+            )
         if not new and not exists:
-            hint = f"`{again('user ls')}` lists the users; a password in sasl.users_file is changed in that file"
+            hint = f"`{format_cli_command('user ls')}` lists the users; a password in sasl.users_file is changed in that file"
             raise CliError(f"there is no user {name!r}", hint, NOT_FOUND)
         await admin.set_user(name, secret, mechanisms=[mechanism] if mechanism else MECHANISMS, iterations=iterations)
 
-    run_admin(bootstrap, timeout_s, work)
+    run_admin(bootstrap, timeout_s, store_credentials)
 
 
 @user.command()
 @_password_options
 def create(name: str, mechanism: str | None, iterations: int, bootstrap: str, timeout_s: float) -> None:
     """Create user NAME. The password is asked for, or read from stdin."""
-    _set(name, mechanism, iterations, bootstrap, timeout_s, new=True)
-    say(f"created {name}")
+    _read_and_set_password(name, mechanism, iterations, bootstrap, timeout_s, new=True)
+    print_out(f"created {name}")
 
 
 @user.command()
 @_password_options
 def password(name: str, mechanism: str | None, iterations: int, bootstrap: str, timeout_s: float) -> None:
     """Change the password of user NAME. The password is asked for, or read from stdin."""
-    _set(name, mechanism, iterations, bootstrap, timeout_s, new=False)
-    say(f"changed the password of {name}")
+    _read_and_set_password(name, mechanism, iterations, bootstrap, timeout_s, new=False)
+    print_out(f"changed the password of {name}")
 
 
 @user.command()
@@ -119,9 +123,9 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
     from logeion.client.admin.access import delete_user
     from logeion.client.admin.admin import Admin
 
-    async def work(cluster: Cluster, name: str) -> None:
+    async def delete_one(cluster: Cluster, name: str) -> None:
         for warning in await delete_user(Admin(cluster), name):
-            note(f"warning: {warning}")
+            print_err(f"warning: {warning}")
 
     confirm(f"Delete {', '.join(names)}?", yes, unattended=True)
-    delete_each(names, work, output, bootstrap, timeout_s)
+    delete_each(names, delete_one, output, bootstrap, timeout_s)

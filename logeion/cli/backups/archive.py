@@ -19,7 +19,7 @@ from logeion.cli.kit.common import NOT_FOUND, CliError
 from logeion.client.acls import Acl
 from logeion.client.admin.access import Quota, User
 from logeion.log.disk.files import Files
-from logeion.volumes import contents
+from logeion.volumes import list_non_system_entries
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, read_header, verify_crc
 from logeion.wire.errors import ConfigError, CorruptMessageError
 
@@ -129,10 +129,10 @@ def checksum(path: Path) -> str:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
-def begin(folder: Path) -> None:
+def create_backup_folder(folder: Path) -> None:
     """Makes the folder of a new backup, which only this user can read."""
     folder.mkdir(parents=True, exist_ok=True)
-    if contents(folder):
+    if list_non_system_entries(folder):
         raise CliError(f"{folder} is not empty", "name a new folder for each backup")
     # A mounted volume belongs to root. So the folder's entries are private, too.
     with contextlib.suppress(PermissionError):
@@ -140,12 +140,12 @@ def begin(folder: Path) -> None:
     (folder / RECORDS).mkdir(0o700)
 
 
-def finish(folder: Path, manifest: Manifest) -> None:
+def write_manifest(folder: Path, manifest: Manifest) -> None:
     """Writes the manifest and then its checksum, durably. The files of records are synced already."""
     files = Files()
     files.sync_dir(str(folder / RECORDS))
     data = msgspec.json.format(msgspec.json.encode(manifest)) + b"\n"
-    for name, content in ((MANIFEST, data), (SEAL, _seal(data))):
+    for name, content in ((MANIFEST, data), (SEAL, _manifest_checksum_line(data))):
         # ``replace_file`` writes into this file, and keeps its mode.
         (folder / f"{name}.tmp").touch(0o600)
         files.replace_file(str(folder / name), content, durable=True)
@@ -153,11 +153,11 @@ def finish(folder: Path, manifest: Manifest) -> None:
     files.sync_dir(str(folder.absolute().parent))
 
 
-def _seal(manifest: bytes) -> bytes:
+def _manifest_checksum_line(manifest: bytes) -> bytes:
     return f"{hashlib.sha256(manifest).hexdigest()}  {MANIFEST}\n".encode()
 
 
-def _damaged(path: Path, why: object) -> CliError:
+def _damaged_backup_error(path: Path, why: object) -> CliError:
     return CliError(f"the backup is damaged: {path}: {why}", "copy the file again, or use another backup")
 
 
@@ -169,32 +169,32 @@ def read_manifest(folder: Path) -> Manifest:
             raise CliError(f"the backup {folder} is unfinished: it has no {SEAL}", "use another backup")
         raise CliError(f"{folder} is no backup", "name a folder of `logeion backup create`", NOT_FOUND)
     data = Files().read_file(str(path), MANIFEST_MAX)
-    if Files().read_file(str(folder / SEAL), 1024) != _seal(data):
-        raise _damaged(path, f"its checksum is not the one in {SEAL}")
+    if Files().read_file(str(folder / SEAL), 1024) != _manifest_checksum_line(data):
+        raise _damaged_backup_error(path, f"its checksum is not the one in {SEAL}")
     try:
         number = msgspec.json.decode(data, type=_Numbered).format
         if number != FORMAT:
             raise CliError(f"{folder} has format {number}; this release reads {FORMAT}", "use a newer release")
         return msgspec.json.decode(data, type=Manifest)
     except (msgspec.DecodeError, ConfigError) as error:
-        raise _damaged(path, error) from error
+        raise _damaged_backup_error(path, error) from error
 
 
-def verify(folder: Path, topics: list[SavedTopic]) -> None:
+def verify_files(folder: Path, topics: list[SavedTopic]) -> None:
     """Reads all files of these topics. Raises CliError for the first file that differs from the manifest."""
     for topic in topics:
         for index, partition in enumerate(topic.partitions):
             path = records_file(folder, topic.number, index)
             what = f"the file of {topic.name}-{index}"
             if not path.is_file():
-                raise _damaged(path, f"{what} is missing")
+                raise _damaged_backup_error(path, f"{what} is missing")
             if (size := path.stat().st_size) != partition.size:
-                raise _damaged(path, f"{what} has {size} bytes, not {partition.size}")
+                raise _damaged_backup_error(path, f"{what} has {size} bytes, not {partition.size}")
             if checksum(path) != partition.sha256:
-                raise _damaged(path, f"{what} has a wrong checksum")
+                raise _damaged_backup_error(path, f"{what} has a wrong checksum")
 
 
-def batches(path: Path, size: int) -> Iterator[tuple[BatchHeader, memoryview]]:
+def read_batches(path: Path, size: int) -> Iterator[tuple[BatchHeader, memoryview]]:
     """The batches of a file of this size, one at a time. Raises CliError and OSError."""
     with path.open("rb") as file:
         while size > file.tell():
@@ -204,5 +204,5 @@ def batches(path: Path, size: int) -> Iterator[tuple[BatchHeader, memoryview]]:
                 batch = head + file.read(max(0, min(header.size - HEADER_SIZE, size - file.tell())))
                 verify_crc(batch, header)
             except CorruptMessageError as error:
-                raise _damaged(path, error) from error
+                raise _damaged_backup_error(path, error) from error
             yield header, memoryview(batch)

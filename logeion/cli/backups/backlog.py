@@ -7,7 +7,7 @@ from collections import deque
 
 from logeion.cli.backups.source import END, SourceCluster
 from logeion.cli.kit.common import TIMEOUT, CliError
-from logeion.cli.kit.hints import again
+from logeion.cli.kit.hints import format_cli_command
 from logeion.client.positions import TopicPartition
 
 # While a tiered topic is filled, each full segment leaves the disk at once.
@@ -31,22 +31,22 @@ class Backlog:
         self._limit = 2 * segment_bytes + SLACK_BYTES
         self._writes: deque[tuple[int, int]] = deque()
 
-    async def add(self, end: int, size: int) -> None:
+    async def record_write_and_wait(self, end: int, size: int) -> None:
         """Notes a write up to this offset, and returns when there is room for the next one."""
         tp, writes, clock = self._tp, self._writes, asyncio.get_running_loop().time
         writes.append((end, size))
         deadline = clock() + STALLED_S
         while self._is_full(end):
-            local_start = (await self._target.offsets([tp], LOCAL_START))[tp]
+            local_start = (await self._target.fetch_offsets([tp], LOCAL_START))[tp]
             while writes and writes[0][0] <= local_start:
                 writes.popleft()
             # The upload of an open transaction waits for its marker, which a later write brings.
-            if not self._is_full((await self._target.offsets([tp], END, committed=True))[tp]):
+            if not self._is_full((await self._target.fetch_offsets([tp], END, committed=True))[tp]):
                 return
             if clock() > deadline:
                 raise CliError(
                     f"the uploads of {tp.topic}-{tp.partition} have not made room within {STALLED_S:.0f} s",
-                    f"`{again('cluster health')}` names the store's last error",
+                    f"`{format_cli_command('cluster health')}` names the store's last error",
                     TIMEOUT,
                 )
             await asyncio.sleep(POLL_S)

@@ -12,17 +12,17 @@ from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
     connection_options,
-    count,
-    file_errors,
-    name_cluster,
+    format_count,
+    format_size,
+    parse_setting_lists,
     print_table,
+    print_target_cluster,
     run_client,
-    setting_values,
-    size_text,
+    translate_file_errors,
 )
-from logeion.cli.kit.names import existing_topic, matching_topics
+from logeion.cli.kit.names import matching_topics, require_topic
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
     from logeion.cli.backups.archive import Manifest, SavedTopic, Shared
@@ -57,22 +57,24 @@ def create(folder: Path, topics: tuple[str, ...], bootstrap: str, timeout_s: flo
     from logeion.cli.backups.shared import all_topics
     from logeion.client.admin.admin import Admin
 
-    async def work(cluster: Cluster) -> Manifest:
+    async def save_backup(cluster: Cluster) -> Manifest:
         if not topics:
             return await save(cluster, folder, await all_topics(cluster), whole=True)
-        found = [await existing_topic(cluster, name) for name in sorted(set(await matching_topics(cluster, topics)))]
+        found = [await require_topic(cluster, name) for name in sorted(set(await matching_topics(cluster, topics)))]
         for topic in found:
             if topic.internal:
                 raise CliError(f"{topic.name} is internal", "leave it out: group offsets are saved with their topics")
         if SCHEMAS_TOPIC in {topic.name for topic in await Admin(cluster).topics()} - {topic.name for topic in found}:
-            note(f"warning: the registry's schemas are not saved; records that have a schema need {SCHEMAS_TOPIC} too")
+            print_err(
+                f"warning: the registry's schemas are not saved; records that have a schema need {SCHEMAS_TOPIC} too"
+            )
         return await save(cluster, folder, found, whole=False)
 
-    with file_errors(folder):
-        manifest = run_client(bootstrap, timeout_s, work)
-    say(f"saved {_summary(manifest.topics, manifest.shared)} in {folder}")
-    say(NOT_KEPT)
-    _warn(manifest)
+    with translate_file_errors(folder):
+        manifest = run_client(bootstrap, timeout_s, save_backup)
+    print_out(f"saved {_format_summary(manifest.topics, manifest.shared)} in {folder}")
+    print_out(NOT_KEPT)
+    _print_warnings(manifest)
 
 
 @backup.command()
@@ -81,13 +83,13 @@ def verify(folder: Path) -> None:
     """Check every byte and record of a backup and list its topics, without a broker."""
     from logeion.cli.backups import archive, contents
 
-    with file_errors(folder):
+    with translate_file_errors(folder):
         manifest = archive.read_manifest(folder)
-        contents.check(folder, manifest.topics)
-    rows = [(topic.name, len(topic.partitions), topic.replicas, size_text(topic.size)) for topic in manifest.topics]
+        contents.verify_records(folder, manifest.topics)
+    rows = [(topic.name, len(topic.partitions), topic.replicas, format_size(topic.size)) for topic in manifest.topics]
     print_table(["topic", "partitions", "replicas", "size"], rows)
-    say(f"intact: {_summary(manifest.topics, manifest.shared)}, saved at {manifest.created}")
-    _warn(manifest)
+    print_out(f"intact: {_format_summary(manifest.topics, manifest.shared)}, saved at {manifest.created}")
+    _print_warnings(manifest)
 
 
 @backup.command()
@@ -130,18 +132,20 @@ def restore(
 
     from logeion.cli.backups import archive, contents
     from logeion.cli.backups.processors import Processors
-    from logeion.cli.backups.restore import Restore, existing
+    from logeion.cli.backups.restore import Restore, existing_topic_names
     from logeion.cli.backups.shared import new_users
     from logeion.client.admin.admin import Admin
 
-    name_cluster()
+    print_target_cluster()
 
-    async def work(cluster: Cluster) -> None:
-        there = await existing(cluster, chosen) if "existing" in skip else set()
+    async def restore_backup(cluster: Cluster) -> None:
+        there = await existing_topic_names(cluster, chosen) if "existing" in skip else set()
         for name in sorted(there):
-            say(f"skipped {name}: it exists")
+            print_out(f"skipped {name}: it exists")
         if SCHEMAS_TOPIC in there:
-            note("warning: unless the backup is of this registry, the ids in restored records mean other schemas here")
+            print_err(
+                "warning: unless the backup is of this registry, the ids in restored records mean other schemas here"
+            )
         wanted = [
             replace(
                 topic,
@@ -155,24 +159,26 @@ def restore(
         ]
         shared = replace(manifest.shared, **{part: [] for part in SHARED if topics or part in skip})
         job = Restore(cluster, folder, wanted, shared, processors)
-        await job.check()
+        await job.check_preconditions()
         users = [user for user in await new_users(Admin(cluster), shared) if user.name in known]
         if not dry_run:
             await job.run(known, largest)
-        say(f"{'would restore' if dry_run else 'restored'} {_summary(wanted, replace(shared, users=users), 'user')}")
+        print_out(
+            f"{'would restore' if dry_run else 'restored'} {_format_summary(wanted, replace(shared, users=users), 'user')}"
+        )
 
-    settings = setting_values(configs, "--config")
-    with file_errors(folder):
-        known = _passwords(passwords) if passwords else {}
+    settings = parse_setting_lists(configs, "--config")
+    with translate_file_errors(folder):
+        known = _read_password_file(passwords) if passwords else {}
         manifest = archive.read_manifest(folder)
-        chosen = _chosen(manifest, topics) if topics else manifest.topics
-        largest = contents.check(folder, chosen, skip_unreadable="unreadable" in skip)
+        chosen = _select_and_rename_topics(manifest, topics) if topics else manifest.topics
+        largest = contents.verify_records(folder, chosen, skip_unreadable="unreadable" in skip)
         processors = Processors(folder, manifest, chosen)
-        _warn(manifest)
-        run_client(bootstrap, timeout_s, work)
+        _print_warnings(manifest)
+        run_client(bootstrap, timeout_s, restore_backup)
 
 
-def _chosen(manifest: Manifest, arguments: tuple[str, ...]) -> list[SavedTopic]:
+def _select_and_rename_topics(manifest: Manifest, arguments: tuple[str, ...]) -> list[SavedTopic]:
     """The named topics, under their new names."""
     from msgspec.structs import replace
 
@@ -189,7 +195,7 @@ def _chosen(manifest: Manifest, arguments: tuple[str, ...]) -> list[SavedTopic]:
     return list(chosen.values())
 
 
-def _passwords(file: Path) -> dict[str, str]:
+def _read_password_file(file: Path) -> dict[str, str]:
     found = {}
     for number, line in enumerate(file.read_text("utf-8-sig", "replace").splitlines(), 1):
         name, _, password = (part.strip() for part in line.partition("="))
@@ -200,7 +206,7 @@ def _passwords(file: Path) -> dict[str, str]:
     return found
 
 
-def _summary(topics: list[SavedTopic], shared: Shared, user: str = "user name") -> str:
+def _format_summary(topics: list[SavedTopic], shared: Shared, user: str = "user name") -> str:
     numbers = {
         "group": len({offset.group for topic in topics for offset in topic.offsets}),
         "queue": len({saved.group for topic in topics for saved in topic.queues}),
@@ -209,10 +215,10 @@ def _summary(topics: list[SavedTopic], shared: Shared, user: str = "user name") 
         "quota": len(shared.quotas),
         user: len(shared.users),
     }
-    first = f"{count(len(topics), 'topic')} ({size_text(sum(topic.size for topic in topics))})"
-    return ", ".join([first, *(count(number, noun) for noun, number in numbers.items() if number)])
+    first = f"{format_count(len(topics), 'topic')} ({format_size(sum(topic.size for topic in topics))})"
+    return ", ".join([first, *(format_count(number, noun) for noun, number in numbers.items() if number)])
 
 
-def _warn(manifest: Manifest) -> None:
+def _print_warnings(manifest: Manifest) -> None:
     for warning in manifest.warnings:
-        note(f"warning: {warning}")
+        print_err(f"warning: {warning}")

@@ -11,21 +11,21 @@ from itertools import pairwise
 from pathlib import Path
 
 from logeion.cli.kit.common import CliError
-from logeion.cli.kit.terminal import note
+from logeion.cli.kit.terminal import print_err
 from logeion.client.positions import RECORDS_BYTES_MAX
-from logeion.client.producer.record_bytes import size_bound
+from logeion.client.producer.record_bytes import record_size_upper_bound
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import CorruptMessageError, LogeionError
-from logeion.wire.records import Record, batch_records
+from logeion.wire.records import Record, decode_batch_records
 
 from . import archive
 
 
-def decoded(path: Path, saved: archive.SavedPartition) -> Iterator[tuple[BatchHeader, list[Record], str]]:
+def decode_batches(path: Path, saved: archive.SavedPartition) -> Iterator[tuple[BatchHeader, list[Record], str]]:
     """Each batch of a file with its saved records; or without records, and with the reason why it is unreadable."""
-    for header, batch in archive.batches(path, saved.size):
+    for header, batch in archive.read_batches(path, saved.size):
         try:
-            records = batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
+            records = decode_batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
             if not all(-(2**63) <= record.timestamp < 2**63 for record in records):
                 raise CorruptMessageError("a timestamp has more than 64 bits")
         except LogeionError as error:
@@ -39,13 +39,13 @@ def decoded(path: Path, saved: archive.SavedPartition) -> Iterator[tuple[BatchHe
             yield header, [record for record in records if record.offset >= saved.start], ""
 
 
-def check(folder: Path, topics: list[archive.SavedTopic], *, skip_unreadable: bool = False) -> dict[str, int]:
+def verify_records(folder: Path, topics: list[archive.SavedTopic], *, skip_unreadable: bool = False) -> dict[str, int]:
     """Checks the files, and reads them as a restore does. Returns the size of each topic's largest record."""
-    archive.verify(folder, topics)
+    archive.verify_files(folder, topics)
     largest = dict.fromkeys((topic.name for topic in topics), 0)
     for topic in topics:
         for index, saved in enumerate(topic.partitions):
-            for header, records, fault in decoded(archive.records_file(folder, topic.number, index), saved):
+            for header, records, fault in decode_batches(archive.records_file(folder, topic.number, index), saved):
                 if fault:
                     where = f"offsets {header.base_offset} to {header.last_offset} of {topic.name}-{index}"
                     if not skip_unreadable:
@@ -53,7 +53,7 @@ def check(folder: Path, topics: list[archive.SavedTopic], *, skip_unreadable: bo
                             f"the batch with {where} was saved as its producer sent it, but is unreadable: {fault}",
                             "`logeion backup restore --skip unreadable` restores all other records",
                         )
-                    note(f"warning: {where} are left out: {fault}")
-                sizes = [size_bound(record.key, record.value, record.headers) for record in records]
+                    print_err(f"warning: {where} are left out: {fault}")
+                sizes = [record_size_upper_bound(record.key, record.value, record.headers) for record in records]
                 largest[topic.name] = max([largest[topic.name], *sizes])
     return largest

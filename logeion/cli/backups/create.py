@@ -16,18 +16,18 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from logeion.cli.kit.common import count
+from logeion.cli.kit.common import format_count
 from logeion.cli.kit.progress import ProgressBar
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.admin.operations import Operations
 from logeion.client.admin.queues import SHARE
 from logeion.client.consumer.group_offsets import GroupOffsets
-from logeion.client.consumer.scan import for_each
+from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
 from logeion.client.positions import Aborted, TopicPartition
-from logeion.log.config import TIERED, is_on
+from logeion.log.config import TIERED, is_true
 from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError
 
@@ -71,19 +71,19 @@ class Copy:
         self.met_gap: bool = False
         self.lost_repartitioned: bool = False
 
-    async def extend(self, tail: cut.Tail, advance: Callable[[int], None]) -> None:
+    async def copy_to_tail_end(self, tail: cut.Tail, advance: Callable[[int], None]) -> None:
         """Copies up to the tail's end. ``advance`` gets the number of offsets of each step."""
         self.met_gap = self.lost_repartitioned = False
         with self._path.open("ab") as file:
             while True:
                 file.truncate(self._stable_size)
                 try:
-                    await self._copy(file, tail.stable, None, advance)
+                    await self._copy_batches(file, tail.stable, None, advance)
                     self._stable, self._stable_size = max(self._stable, tail.stable), file.seek(0, os.SEEK_END)
-                    await self._copy(file, tail.end, Aborted([*tail.aborted, *tail.open.items()]), advance)
+                    await self._copy_batches(file, tail.end, Aborted([*tail.aborted, *tail.open.items()]), advance)
                     break
                 except OffsetOutOfRangeError:
-                    start = (await self._source.offsets([self._tp], START))[self._tp]
+                    start = (await self._source.fetch_offsets([self._tp], START))[self._tp]
                     if start > self._stable and _is_repartition(self._tp):
                         self.lost_repartitioned = True
                     elif not self._stable < start <= tail.stable and not self._stable < tail.end <= start:
@@ -92,11 +92,13 @@ class Copy:
                     self._start, self._stable, self._stable_size = start, start, 0
         self.end = max(self._start, tail.end)
 
-    async def _copy(self, file: BinaryIO, end: int, hidden: Aborted | None, advance: Callable[[int], None]) -> None:
+    async def _copy_batches(
+        self, file: BinaryIO, end: int, hidden: Aborted | None, advance: Callable[[int], None]
+    ) -> None:
         at = self._stable
-        async for header, batch, shown in self._source.batches(self._tp, at, end, committed=hidden is None):
+        async for header, batch, shown in self._source.read_batches(self._tp, at, end, committed=hidden is None):
             self.met_gap |= header.base_offset > at or header.count <= header.last_offset_delta
-            if (shown if hidden is None else hidden.shows(batch, header)) and header.count:
+            if (shown if hidden is None else hidden.is_batch_visible(batch, header)) and header.count:
                 file.write(batch)
             advance(header.next_offset - at)
             at = header.next_offset
@@ -115,22 +117,22 @@ def _is_repartition(tp: TopicPartition) -> bool:
 
 async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, whole: bool) -> Manifest:
     """Saves these topics into a new folder. ``whole`` adds what belongs to the cluster."""
-    of_cluster = await shared.read(cluster) if whole else Shared()
-    replicas = await _replicas(cluster, topics)
-    saved = [await _described(cluster, number, topic, replicas[topic.name]) for number, topic in enumerate(topics)]
+    of_cluster = await shared.fetch_cluster_wide_state(cluster) if whole else Shared()
+    replicas = await _replication_factors(cluster, topics)
+    saved = [await _describe_topic(cluster, number, topic, replicas[topic.name]) for number, topic in enumerate(topics)]
     unfinished = [topic.name for topic in saved if topic.settings.pop(MARK, None)]
     numbers = {topic.name: topic.number for topic in saved}
     source = SourceCluster(cluster, topics)
-    starts = await source.offsets(source.partitions, START)
-    archive.begin(folder)
+    starts = await source.fetch_offsets(source.partitions, START)
+    archive.create_backup_folder(folder)
     copies = {
         tp: Copy(source, tp, archive.records_file(folder, numbers[tp.topic], tp.partition), starts[tp])
         for tp in source.partitions
     }
-    positions, warnings = await _rounds(source, copies)
+    positions, warnings = await _copy_all_records(source, copies)
     if unfinished:
         warnings.append(
-            f"a mirror or restore was filling {count(len(unfinished), 'topic')}, such as {unfinished[0]}: "
+            f"a mirror or restore was filling {format_count(len(unfinished), 'topic')}, such as {unfinished[0]}: "
             "the last transactions may be saved in only some of their partitions"
         )
     for tp, copy in copies.items():
@@ -142,11 +144,11 @@ async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, who
         topic.queues.extend(queue for queue in positions.queues[topic.name] if queue.partition < len(topic.partitions))
     created = datetime.now(UTC).isoformat(timespec="seconds")
     manifest = Manifest(archive.FORMAT, created, cluster.metadata.cluster_id, saved, of_cluster, warnings)
-    archive.finish(folder, manifest)
+    archive.write_manifest(folder, manifest)
     return manifest
 
 
-async def _replicas(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]:
+async def _replication_factors(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]:
     """Each topic's replication factor. During a reassignment the metadata lists old and new replicas together."""
     counts = {
         (topic.name, partition.index): len(partition.replicas) for topic in topics for partition in topic.partitions
@@ -155,7 +157,7 @@ async def _replicas(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]
         # A user without rights on the cluster, and a cluster without a quorum, still get their backup.
         with contextlib.suppress(LogeionError, TimeoutError):
             async with asyncio.timeout(MOVES_S):
-                for move in await Operations(cluster).reassignments():
+                for move in await Operations(cluster).list_reassignments():
                     counts[move.topic, move.partition] = len(move.replicas) - len(move.removing)
     # A reassignment may have ended since ``topics`` were read.
     now = {topic.name: topic for topic in await Admin(cluster).topics()}
@@ -168,10 +170,10 @@ async def _replicas(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]
     }
 
 
-async def _described(cluster: Cluster, number: int, topic: TopicInfo, replicas: int) -> SavedTopic:
+async def _describe_topic(cluster: Cluster, number: int, topic: TopicInfo, replicas: int) -> SavedTopic:
     own, inherited = {}, {}
     configs = await Admin(cluster).topic_configs(topic.name)
-    tiered = any(config.name == TIERED and is_on(config.value) for config in configs)
+    tiered = any(config.name == TIERED and is_true(config.value) for config in configs)
     for config in configs:
         if config.value is None or shared.THROTTLE in config.name:
             continue
@@ -185,14 +187,14 @@ async def _described(cluster: Cluster, number: int, topic: TopicInfo, replicas: 
     )
 
 
-async def _rounds(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> tuple[Positions, list[str]]:
+async def _copy_all_records(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> tuple[Positions, list[str]]:
     """Copies all records. Returns the groups' positions and the warnings."""
     for _ in range(ROUNDS):
         # The positions are older than the ends, so a restored group may repeat work but skips none.
-        positions = await _positions(source.cluster)
-        tails, safe = await cut.find(source)
-        await _extend(copies, tails)
-        ends = await source.offsets([tp for tp, copy in copies.items() if copy.met_gap], END)
+        positions = await _fetch_group_positions(source.cluster)
+        tails, safe = await cut.find_consistent_ends(source)
+        await _extend_copies(copies, tails)
+        ends = await source.fetch_offsets([tp for tp, copy in copies.items() if copy.met_gap], END)
         overtaken = {tp.topic for tp, end in ends.items() if end > copies[tp].end}
         emptied = {tp.topic for tp, copy in copies.items() if copy.lost_repartitioned}
         if not overtaken and not emptied:
@@ -204,20 +206,22 @@ async def _rounds(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> 
     return positions, warnings
 
 
-async def _extend(copies: dict[TopicPartition, Copy], tails: dict[TopicPartition, cut.Tail]) -> None:
+async def _extend_copies(copies: dict[TopicPartition, Copy], tails: dict[TopicPartition, cut.Tail]) -> None:
     order = sorted(copies, key=lambda tp: not _is_repartition(tp))
     with ProgressBar(sum(tails[tp].end - copy.end for tp, copy in copies.items())) as progress:
-        await for_each(order, lambda tp: copies[tp].extend(tails[tp], lambda step: progress.advance(step, tp.topic)))
+        await for_each_concurrently(
+            order, lambda tp: copies[tp].copy_to_tail_end(tails[tp], lambda step: progress.advance(step, tp.topic))
+        )
 
 
-async def _positions(cluster: Cluster) -> Positions:
+async def _fetch_group_positions(cluster: Cluster) -> Positions:
     groups = GroupOffsets(cluster)
     found: dict[str, list[SavedOffset]] = defaultdict(list)
 
-    async def read(group: str) -> None:
+    async def fetch_group_offsets(group: str) -> None:
         for tp, offset in (await groups.committed(group)).items():
             found[tp.topic].append(SavedOffset(group, tp.partition, offset.offset, offset.metadata))
 
     shares = {group.group: group.kind.lower() == SHARE for group in await Groups(cluster).groups()}
-    await for_each([group for group, share in shares.items() if not share], read)
-    return Positions(found, await queues.read(cluster, [group for group, share in shares.items() if share]))
+    await for_each_concurrently([group for group, share in shares.items() if not share], fetch_group_offsets)
+    return Positions(found, await queues.fetch_progress(cluster, [group for group, share in shares.items() if share]))

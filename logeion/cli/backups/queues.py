@@ -7,12 +7,12 @@ from collections.abc import Callable, Collection, Iterator
 
 from msgspec.structs import astuple, replace
 
-from logeion.cli.kit.common import CliError, count
-from logeion.cli.kit.terminal import note
+from logeion.cli.kit.common import CliError, format_count
+from logeion.cli.kit.terminal import print_err
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.admin.queues import ALTER_OFFSETS, DEAD_LETTER_TOPIC, DESCRIBE_OFFSETS, SHARE
-from logeion.client.consumer.scan import for_each
+from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.coordinators import GROUP, Coordinator
 from logeion.wire import apis
@@ -26,19 +26,19 @@ ARCHIVING = 3
 REQUEST_RANGES = 20_000
 
 
-async def read(cluster: Cluster, groups: Collection[str]) -> dict[str, list[SavedProgress]]:
+async def fetch_progress(cluster: Cluster, groups: Collection[str]) -> dict[str, list[SavedProgress]]:
     """The progress of these share groups, by topic."""
     found: dict[str, list[SavedProgress]] = defaultdict(list)
 
-    def codes(answer: apis.DescribeShareGroupOffsetsResponse) -> Iterator[tuple[int, str]]:
+    def error_codes(answer: apis.DescribeShareGroupOffsetsResponse) -> Iterator[tuple[int, str]]:
         for group in answer.groups:
             yield group.error_code, f"the queue {group.group_id}"
             yield from ((row.error_code, topic.topic_name) for topic in group.topics for row in topic.partitions)
 
-    async def read_one(group: str) -> None:
+    async def fetch_group_progress(group: str) -> None:
         asked = [apis.DescribeShareGroupOffsetsRequestGroup(group)]
         request = apis.DescribeShareGroupOffsetsRequest(asked, include_progress=True)
-        answer = await Coordinator(cluster, GROUP, group).ask(DESCRIBE_OFFSETS, request, codes)
+        answer = await Coordinator(cluster, GROUP, group).send_request(DESCRIBE_OFFSETS, request, error_codes)
         for topic in answer.groups[0].topics:
             for row in topic.partitions:
                 progress = row.progress or apis.ShareProgress(row.start_offset)
@@ -47,11 +47,11 @@ async def read(cluster: Cluster, groups: Collection[str]) -> dict[str, list[Save
                     saved = SavedProgress(group, row.partition_index, progress.end, progress.dead, ranges)
                     found[topic.topic_name].append(saved)
 
-    await for_each(groups, read_one)
+    await for_each_concurrently(groups, fetch_group_progress)
     return found
 
 
-async def check(cluster: Cluster, queues: Collection[str], groups: Collection[str]) -> None:
+async def check_groups_restorable(cluster: Cluster, queues: Collection[str], groups: Collection[str]) -> None:
     """Raises CliError if the cluster could not take the progress of these queues, or the offsets of these groups."""
     hint = "delete the group, or add --skip groups"
     for there in await Groups(cluster).groups():
@@ -61,15 +61,17 @@ async def check(cluster: Cluster, queues: Collection[str], groups: Collection[st
             raise CliError(f"the queue {there.group} has workers", "stop its workers, or add --skip groups")
     for group in sorted(queues)[:1]:
         # This changes nothing, but fails in a cluster that serves no queues.
-        await Coordinator(cluster, GROUP, group).ask(ALTER_OFFSETS, apis.AlterShareGroupOffsetsRequest(group))
+        await Coordinator(cluster, GROUP, group).send_request(ALTER_OFFSETS, apis.AlterShareGroupOffsetsRequest(group))
 
 
-def marks(saved: SavedProgress) -> list[int]:
-    """The old offsets whose new places ``write`` asks for."""
+def offsets_to_translate(saved: SavedProgress) -> list[int]:
+    """The old offsets whose new places ``restore_progress`` asks for."""
     return [saved.end, *(offset for unfinished in saved.ranges for offset in (unfinished.first, unfinished.last + 1))]
 
 
-def _renumbered(saved: SavedProgress, moved: Callable[[int], int]) -> apis.AlterShareGroupOffsetsRequestPartition:
+def _translate_progress(
+    saved: SavedProgress, moved: Callable[[int], int]
+) -> apis.AlterShareGroupOffsetsRequestPartition:
     ranges = [
         apis.ShareStoredRange(moved(span.first), moved(span.last + 1) - 1, *astuple(span)[2:]) for span in saved.ranges
     ]
@@ -79,17 +81,23 @@ def _renumbered(saved: SavedProgress, moved: Callable[[int], int]) -> apis.Alter
     return apis.AlterShareGroupOffsetsRequestPartition(saved.partition, start, progress)
 
 
-async def _keep_letters(cluster: Cluster, saved: SavedProgress) -> SavedProgress:
+async def _keep_pending_dead_letters(cluster: Cluster, saved: SavedProgress) -> SavedProgress:
     """A queue without a dead-letter topic would drop the letters that were not written yet. They become jobs again."""
     held = sum(span.last - span.first + 1 for span in saved.ranges if span.state == ARCHIVING)
-    if not held or (await shared.own_settings(Admin(cluster), shared.GROUP, saved.group)).values.get(DEAD_LETTER_TOPIC):
+    if not held or (await shared.fetch_config_overrides(Admin(cluster), shared.GROUP, saved.group)).values.get(
+        DEAD_LETTER_TOPIC
+    ):
         return saved
-    note(f"warning: the queue {saved.group} has no dead-letter topic here, so it gets {count(held, 'dead job')} again")
+    print_err(
+        f"warning: the queue {saved.group} has no dead-letter topic here, so it gets {format_count(held, 'dead job')} again"
+    )
     ranges = [SavedRange(span.first, span.last) if span.state == ARCHIVING else span for span in saved.ranges]
     return replace(saved, dead=max(0, saved.dead - held), ranges=ranges)
 
 
-async def write(cluster: Cluster, topic: str, saved: list[SavedProgress], moved: list[Callable[[int], int]]) -> None:
+async def restore_progress(
+    cluster: Cluster, topic: str, saved: list[SavedProgress], moved: list[Callable[[int], int]]
+) -> None:
     """Sets the queues' progress in a restored topic. ``moved`` gives the new offset of an old one, by partition."""
     requests: list[apis.AlterShareGroupOffsetsRequest] = []
     size = 0
@@ -101,14 +109,14 @@ async def write(cluster: Cluster, topic: str, saved: list[SavedProgress], moved:
                 apis.AlterShareGroupOffsetsRequest(queue.group, [apis.AlterShareGroupOffsetsRequestTopic(topic)])
             )
         requests[-1].topics[0].partitions.append(
-            _renumbered(await _keep_letters(cluster, queue), moved[queue.partition])
+            _translate_progress(await _keep_pending_dead_letters(cluster, queue), moved[queue.partition])
         )
 
-    def codes(answer: apis.AlterShareGroupOffsetsResponse) -> Iterator[tuple[int, str]]:
+    def error_codes(answer: apis.AlterShareGroupOffsetsResponse) -> Iterator[tuple[int, str]]:
         yield answer.error_code, f"a queue of {topic}"
         yield from ((row.error_code, topic) for result in answer.responses for row in result.partitions)
 
     async def send(request: apis.AlterShareGroupOffsetsRequest) -> None:
-        await Coordinator(cluster, GROUP, request.group_id).ask(ALTER_OFFSETS, request, codes)
+        await Coordinator(cluster, GROUP, request.group_id).send_request(ALTER_OFFSETS, request, error_codes)
 
-    await for_each(requests, send)
+    await for_each_concurrently(requests, send)

@@ -9,14 +9,14 @@ from pathlib import Path
 from typing import cast
 
 from logeion.cli.kit.common import CliError
-from logeion.client.admin.copies import copy_records, error_of
+from logeion.client.admin.copies import copy_records, partition_error
 from logeion.client.consumer.scan import AT_ONCE
-from logeion.client.errors import refusal
+from logeion.client.errors import error_from_code
 from logeion.client.net.cluster import Cluster
-from logeion.client.permissions import Permission, add_permission, name_permission
+from logeion.client.permissions import Permission, add_missing_permission, add_permission
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.batches import SEQUENCE_LIMIT
-from logeion.client.producer.record_bytes import BATCH_OVERHEAD, size_bound
+from logeion.client.producer.record_bytes import BATCH_OVERHEAD, record_size_upper_bound
 from logeion.wire import apis
 from logeion.wire.copies import RESTORE
 from logeion.wire.errors import ClusterAuthorizationFailedError, for_code
@@ -30,26 +30,26 @@ PRODUCE, INIT_PRODUCER_ID = 0, 22
 GAP_MAX = 16
 
 
-async def new_producer(cluster: Cluster) -> tuple[int, int]:
+async def init_producer_id(cluster: Cluster) -> tuple[int, int]:
     """The id and epoch of an idempotent producer, whose batches may be sent again after a failover."""
 
-    async def ask() -> tuple[int, int]:
+    async def send_init_producer_id() -> tuple[int, int]:
         request = apis.InitProducerIdRequest(transactional_id=None)
         answer = cast(apis.InitProducerIdResponse, await cluster.call(INIT_PRODUCER_ID, request))
         if answer.error_code:
-            error = refusal(answer.error_code, "a producer id for the restore")
+            error = error_from_code(answer.error_code, "a producer id for the restore")
             if isinstance(error, ClusterAuthorizationFailedError):
                 raise add_permission(error, Permission("WRITE", "topic"))
             raise error
         return answer.producer_id, answer.producer_epoch
 
-    return await cluster.retrying(ask, what="a producer id")
+    return await cluster.retrying(send_init_producer_id, what="a producer id")
 
 
 class Refill:
-    """``copy`` keeps the records' offsets, and ``produce`` numbers them from 0. ``end`` is then the partition's end.
+    """``copy_keeping_offsets`` keeps the records' offsets, and ``produce`` numbers them from 0. ``end`` is then the partition's end.
 
-    ``marks`` are the old offsets that ``moved`` is asked for. ``values`` replaces the values at some old offsets.
+    ``marks`` are the old offsets that ``translate_offset`` is asked for. ``values`` replaces the values at some old offsets.
     """
 
     def __init__(self, path: Path, saved: archive.SavedPartition, marks: set[int], values: dict[int, bytes]) -> None:
@@ -65,50 +65,50 @@ class Refill:
         """Whether the partition ends at another offset than the saved one."""
         return self.end != self._saved.end
 
-    def moved(self, mark: int) -> int:
+    def translate_offset(self, mark: int) -> int:
         """The new offset from which a reader gets the records that were at or after this old offset."""
         if not self.renumbered:
             return min(max(mark, self._saved.start), self.end)
         return self._moved.get(mark, self.count)
 
-    def _portions(self, limit: int, advance: Callable[[int], None]) -> Iterator[tuple[int, list[Record]]]:
+    def _rebatch_records(self, limit: int, advance: Callable[[int], None]) -> Iterator[tuple[int, list[Record]]]:
         """The codec and the records of each new batch. Small batches are joined, because each costs a sync."""
         records: list[Record] = []
         codec, size = 0, BATCH_OVERHEAD
-        for header, saved, _ in contents.decoded(self._path, self._saved):
+        for header, saved, _ in contents.decode_batches(self._path, self._saved):
             for record in saved:
                 record.value = self._values.get(record.offset, record.value)
-                more = size_bound(record.key, record.value, record.headers)
+                more = record_size_upper_bound(record.key, record.value, record.headers)
                 if records and size + more > limit:
                     yield codec, records
                     codec, records, size = 0, [], BATCH_OVERHEAD
-                self._count(record)
+                self._count_and_map_offset(record)
                 records.append(record)
                 codec, size = codec or header.codec, size + more
             advance(header.size)
         if records:
             yield codec, records
 
-    def _count(self, record: Record) -> None:
+    def _count_and_map_offset(self, record: Record) -> None:
         while self._marks and self._marks[-1] <= record.offset:
             self._moved[self._marks.pop()] = self.count
         if not self.count:
             self.first_timestamp = record.timestamp
         self.count += 1
 
-    async def copy(
+    async def copy_keeping_offsets(
         self, cluster: Cluster, tp: TopicPartition, limit: int, advance: Callable[[int], None], backlog: Backlog | None
     ) -> None:
         """Like ``produce``, into a topic that is marked for a restore. A tiered topic has a ``backlog``."""
-        for codec, records in self._portions(limit, advance):
-            batches = {run[0].offset: build_batch(run, codec=codec) for run in _runs(records)}
-            await self._extend(cluster, tp, batches, records[-1].offset + 1)
+        for codec, records in self._rebatch_records(limit, advance):
+            batches = {run[0].offset: build_batch(run, codec=codec) for run in _split_at_offset_gaps(records)}
+            await self._extend_log(cluster, tp, batches, records[-1].offset + 1)
             if backlog is not None:
-                await backlog.add(self.end, sum(map(len, batches.values())))
+                await backlog.record_write_and_wait(self.end, sum(map(len, batches.values())))
         if self.end < self._saved.end:
-            await self._extend(cluster, tp, {}, self._saved.end)
+            await self._extend_log(cluster, tp, {}, self._saved.end)
 
-    async def _extend(self, cluster: Cluster, tp: TopicPartition, batches: dict[int, bytes], end: int) -> None:
+    async def _extend_log(self, cluster: Cluster, tp: TopicPartition, batches: dict[int, bytes], end: int) -> None:
         """Brings the log to ``end``. ``batches`` are by their first offsets."""
         where = f"{tp.topic}-{tp.partition}"
         while True:
@@ -136,7 +136,7 @@ class Refill:
         """Sends batches of up to ``limit`` bytes. ``advance`` gets the bytes read in each step."""
         build = partial(build_batch, producer_id=producer[0], producer_epoch=producer[1])
         where, offset = f"{tp.topic}-{tp.partition}", 0
-        for codec, records in self._portions(limit, advance):
+        for codec, records in self._rebatch_records(limit, advance):
             for delta, record in enumerate(records):
                 record.offset = delta
             batch = build(records, codec=codec, base_sequence=offset % SEQUENCE_LIMIT)
@@ -150,7 +150,7 @@ class Refill:
         self.end = offset
 
 
-def _runs(records: list[Record]) -> Iterator[list[Record]]:
+def _split_at_offset_gaps(records: list[Record]) -> Iterator[list[Record]]:
     cuts = [at for at in range(1, len(records)) if records[at].offset - records[at - 1].offset > GAP_MAX]
     return (records[begin:end] for begin, end in pairwise([0, *cuts, len(records)]))
 
@@ -166,7 +166,7 @@ async def send_copy(
     [result] = await copy_records(
         cluster, leader, RESTORE, [copy], timeout_s=cluster.request_timeout_s, purpose=purpose
     )
-    if (error := error_of(result)) is not None:
+    if (error := partition_error(result)) is not None:
         raise error
     return result
 
@@ -181,5 +181,5 @@ async def _produce(cluster: Cluster, tp: TopicPartition, batch: bytes) -> int:
         refused = for_code(result.error_code)(
             f"{tp.topic}-{tp.partition}: {result.error_message or 'a batch is refused'}"
         )
-        raise name_permission(refused, "WRITE", topic=tp.topic)
+        raise add_missing_permission(refused, "WRITE", topic=tp.topic)
     return result.base_offset

@@ -10,19 +10,19 @@ from pathlib import Path
 from typing import cast
 
 from logeion.actors.rules.schemas_topic import SCHEMAS_TOPIC
-from logeion.cli.kit.common import NOT_AUTHORISED, CliError, count
-from logeion.cli.kit.hints import again
+from logeion.cli.kit.common import NOT_AUTHORISED, CliError, format_count
+from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.progress import ProgressBar
-from logeion.cli.kit.terminal import note, say
-from logeion.client.admin.access import checked_result
+from logeion.cli.kit.terminal import print_err, print_out
+from logeion.client.admin.access import result_or_raise
 from logeion.client.admin.admin import CREATE_TOPICS, Admin
-from logeion.client.admin.copies import can_copy, until_unmarked
+from logeion.client.admin.copies import supports_record_copy, wait_for_mark_removal
 from logeion.client.consumer.group_offsets import GroupOffsets
-from logeion.client.consumer.scan import for_each
+from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.permissions import needs_permission
 from logeion.client.positions import TopicPartition
-from logeion.log.config import TIERED, VALIDATION_CONFIGS, is_on
+from logeion.log.config import TIERED, VALIDATION_CONFIGS, is_true
 from logeion.wire import apis
 from logeion.wire.copies import MARK, MIRROR_VERSION, RESTORE, SOURCE_ID
 from logeion.wire.errors import (
@@ -37,7 +37,7 @@ from . import archive, queues, shared
 from .archive import SavedTopic, Shared
 from .backlog import UPLOADING, Backlog
 from .processors import Processors
-from .refill import Refill, new_producer
+from .refill import Refill, init_producer_id
 from .source import END, SourceCluster
 
 BATCH_BYTES = 512 * 1024
@@ -55,14 +55,14 @@ FILLING = {
 }
 
 
-async def existing(cluster: Cluster, topics: list[SavedTopic]) -> set[str]:
+async def existing_topic_names(cluster: Cluster, topics: list[SavedTopic]) -> set[str]:
     """The names of the topics that the cluster has. Raises CliError for a topic that a restore has left unfinished."""
     admin = Admin(cluster)
     names = {topic.name for topic in await admin.topics()}.intersection(topic.name for topic in topics)
     for name in sorted(names):
         settings = {config.name: config.value for config in await admin.topic_configs(name)}
         if settings.get(MARK) == RESTORE or all(FILLING.get(key, value) == value for key, value in settings.items()):
-            raise CliError(f"an earlier restore has left {name} unfinished", again(f"topic delete {name}"))
+            raise CliError(f"an earlier restore has left {name} unfinished", format_cli_command(f"topic delete {name}"))
     return names
 
 
@@ -77,11 +77,11 @@ class Restore:
         self._processors = processors
         self._keeps_offsets = False
 
-    async def check(self) -> None:
+    async def check_preconditions(self) -> None:
         """Raises an error for what would stop the restore half-way. Call it before ``run``."""
         for topic in self._topics:
             try:
-                await self._settings(topic)
+                await self._resolve_topic_settings(topic)
             except TopicAlreadyExistsError as error:
                 hint = "delete the topic, restore it as TOPIC=NEW_NAME, or add --skip existing"
                 if topic.name == SCHEMAS_TOPIC:
@@ -92,30 +92,34 @@ class Restore:
                     f"{topic.name} needs {topic.replicas} nodes", "start more nodes, or add --replicas N"
                 ) from error
             except InvalidConfigError as error:
-                if not is_on(topic.settings.get(TIERED)):
+                if not is_true(topic.settings.get(TIERED)):
                     raise
                 hint = f"to keep all its records on the nodes' disks, add -c {TIERED}=false"
                 raise CliError(f"the tiered topic {topic.name} is refused: {error}", hint) from error
         self._keeps_offsets = bool(self._topics) and await self._can_keep_offsets()
-        changelogs = self._processors.changelogs(self._topics)
+        changelogs = self._processors.changelog_topics(self._topics)
         present = SourceCluster(self._cluster, [each for each in await self._admin.topics() if each.name in changelogs])
-        self._processors.check(await present.offsets(present.partitions, END), keeps_offsets=self._keeps_offsets)
+        self._processors.check_state_not_newer(
+            await present.fetch_offsets(present.partitions, END), keeps_offsets=self._keeps_offsets
+        )
         groups = {offset.group for topic in self._topics for offset in topic.offsets}
-        await for_each(groups, self._check_group)
-        await queues.check(self._cluster, {saved.group for topic in self._topics for saved in topic.queues}, groups)
-        await shared.check(self._admin, self._shared)
+        await for_each_concurrently(groups, self._check_group_is_empty)
+        await queues.check_groups_restorable(
+            self._cluster, {saved.group for topic in self._topics for saved in topic.queues}, groups
+        )
+        await shared.check_restorable(self._admin, self._shared)
 
     async def _can_keep_offsets(self) -> bool:
         needed = f"a Logeion cluster with the feature {MIRROR_VERSION}"
-        if await can_copy(self._cluster):
+        if await supports_record_copy(self._cluster):
             needed = "the Alter permission on the cluster"
             with contextlib.suppress(ClusterAuthorizationFailedError):
-                await self._validated(self._topics[0], {MARK: RESTORE})
+                await self._dry_run_create_topic(self._topics[0], {MARK: RESTORE})
                 return True
-        note(f"note: records are numbered from 0, because keeping their offsets needs {needed}")
+        print_err(f"note: records are numbered from 0, because keeping their offsets needs {needed}")
         return False
 
-    async def _check_group(self, group: str) -> None:
+    async def _check_group_is_empty(self, group: str) -> None:
         with contextlib.suppress(GroupIdNotFoundError):
             if (await self._admin.group(group)).members:
                 raise CliError(f"the group {group} has members", "stop its consumers, or add --skip groups")
@@ -129,42 +133,44 @@ class Restore:
         # The schemas come first, so that each restored record can be read at once. Checkpoints name other topics.
         comes_last = self._processors.has_checkpoints
         for topic in sorted(self._topics, key=lambda topic: (topic.name != SCHEMAS_TOPIC, comes_last(topic))):
-            await self._restore(topic, largest[topic.name])
+            await self._restore_topic(topic, largest[topic.name])
         # Quotas come last, because they could slow the restore down.
-        for user in await shared.write_access(self._admin, self._shared, passwords):
-            note(f"warning: the user {user} is not restored for lack of a password: `{again(f'user create {user}')}`")
+        for user in await shared.restore_users_quotas_acls(self._admin, self._shared, passwords):
+            print_err(
+                f"warning: the user {user} is not restored for lack of a password: `{format_cli_command(f'user create {user}')}`"
+            )
 
-    async def _settings(self, topic: SavedTopic) -> tuple[dict[str, str], dict[str, str]]:
+    async def _resolve_topic_settings(self, topic: SavedTopic) -> tuple[dict[str, str], dict[str, str]]:
         """The restored topic's own settings, and all its settings. Saved defaults that differ become its own."""
-        defaults = await self._validated(topic, {})
+        defaults = await self._dry_run_create_topic(topic, {})
         own = {key: value for key, value in topic.inherited.items() if defaults.get(key, value) != value}
         # An older release saves a mirror's settings like all others.
         own |= {key: value for key, value in topic.settings.items() if key not in (MARK, SOURCE_ID)}
-        return own, await self._validated(topic, own) if own else defaults
+        return own, await self._dry_run_create_topic(topic, own) if own else defaults
 
-    async def _validated(self, topic: SavedTopic, own: Mapping[str, str]) -> dict[str, str]:
+    async def _dry_run_create_topic(self, topic: SavedTopic, own: Mapping[str, str]) -> dict[str, str]:
         """All settings that the topic would have in this cluster. Creates nothing, but raises what a creation would."""
         configs = [apis.CreatableTopicConfig(key, value) for key, value in own.items()]
         wanted = apis.CreatableTopic(topic.name, len(topic.partitions), topic.replicas, configs=configs)
         request = apis.CreateTopicsRequest([wanted], int(self._cluster.request_timeout_s * 1000), validate_only=True)
 
-        async def ask() -> dict[str, str]:
+        async def send_create_topics() -> dict[str, str]:
             answer = cast(apis.CreateTopicsResponse, await self._admin.call(CREATE_TOPICS, request))
             with needs_permission("CREATE", topic=answer.topics[0].name):
-                return {config.name: config.value or "" for config in checked_result(answer.topics[0]).configs or ()}
+                return {config.name: config.value or "" for config in result_or_raise(answer.topics[0]).configs or ()}
 
-        settings = await self._cluster.retrying(ask, what=f"the settings of {topic.name}")
+        settings = await self._cluster.retrying(send_create_topics, what=f"the settings of {topic.name}")
         if not settings:
             raise CliError(f"this user may not read the settings of {topic.name}", "use a super user", NOT_AUTHORISED)
         return settings
 
-    async def _restore(self, topic: SavedTopic, largest: int) -> None:
+    async def _restore_topic(self, topic: SavedTopic, largest: int) -> None:
         name = topic.name
-        final, here = await self._settings(topic)
+        final, here = await self._resolve_topic_settings(topic)
         filling = {key: value for key, value in FILLING.items() if key in here}
         if self._keeps_offsets:
             filling[MARK] = RESTORE
-        if is_on(here.get(TIERED)):
+        if is_true(here.get(TIERED)):
             filling |= {key: value for key, value in UPLOADING.items() if key in here}
         # Each batch must fit into a segment, also if its codec makes it larger.
         room = int(here["segment.bytes"]) // 2
@@ -176,71 +182,77 @@ class Restore:
         )
         try:
             info = await self._cluster.retrying(lambda: self._cluster.topic(name), what=f"metadata of {name}")
-            refills = await self._fill(topic, limit, SourceCluster(self._cluster, [info]), here | filling)
-            self._processors.note_restored(name, info.topic_id, refills)
-            await self._commit(topic, refills)
-            await queues.write(self._cluster, name, topic.queues, [refill.moved for refill in refills])
+            refills = await self._restore_records(topic, limit, SourceCluster(self._cluster, [info]), here | filling)
+            self._processors.on_topic_restored(name, info.topic_id, refills)
+            await self._commit_group_offsets(topic, refills)
+            await queues.restore_progress(
+                self._cluster, name, topic.queues, [refill.translate_offset for refill in refills]
+            )
             await self._admin.alter_topic(name, set_values=final, unset=filling.keys() - final.keys())
         except BaseException:
-            note(f"{name} is unfinished: run `{again(f'topic delete {name}')}`, and restore again with --skip existing")
+            print_err(
+                f"{name} is unfinished: run `{format_cli_command(f'topic delete {name}')}`, and restore again with --skip existing"
+            )
             raise
-        _report(topic, refills, here)
+        _print_restored_topic(topic, refills, here)
         if self._keeps_offsets:
-            await until_unmarked(self._cluster, RESTORE, [name])
+            await wait_for_mark_removal(self._cluster, RESTORE, [name])
 
-    async def _fill(
+    async def _restore_records(
         self, topic: SavedTopic, limit: int, target: SourceCluster, settings: Mapping[str, str]
     ) -> list[Refill]:
         marks: dict[int, set[int]] = defaultdict(set)
         for offset in topic.offsets:
             marks[offset.partition].add(offset.offset)
         for queue in topic.queues:
-            marks[queue.partition].update(queues.marks(queue))
+            marks[queue.partition].update(queues.offsets_to_translate(queue))
         refills = [
             Refill(
                 archive.records_file(self._folder, topic.number, index),
                 saved,
-                marks[index] | self._processors.marks(topic, index),
-                self._processors.new_values(topic, index),
+                marks[index] | self._processors.resume_offsets(topic, index),
+                self._processors.translate_checkpoint(topic, index),
             )
             for index, saved in enumerate(topic.partitions)
         ]
-        producer = None if self._keeps_offsets else await new_producer(self._cluster)
+        producer = None if self._keeps_offsets else await init_producer_id(self._cluster)
         with ProgressBar(topic.size) as progress:
 
-            def advance(size: int) -> None:
+            def advance_progress(size: int) -> None:
                 progress.advance(size, topic.name)
 
-            async def write(index: int) -> None:
+            async def restore_partition(index: int) -> None:
                 tp = TopicPartition(topic.name, index)
                 if producer is None:
-                    tiered = is_on(settings.get(TIERED))
+                    tiered = is_true(settings.get(TIERED))
                     backlog = Backlog(target, tp, int(settings["segment.bytes"])) if tiered else None
-                    await refills[index].copy(self._cluster, tp, limit, advance, backlog)
+                    await refills[index].copy_keeping_offsets(self._cluster, tp, limit, advance_progress, backlog)
                 else:
-                    await refills[index].produce(self._cluster, tp, producer, limit, advance)
+                    await refills[index].produce(self._cluster, tp, producer, limit, advance_progress)
 
-            await for_each(range(len(refills)), write)
+            await for_each_concurrently(range(len(refills)), restore_partition)
         return refills
 
-    async def _commit(self, topic: SavedTopic, refills: list[Refill]) -> None:
+    async def _commit_group_offsets(self, topic: SavedTopic, refills: list[Refill]) -> None:
         offsets: dict[str, dict[TopicPartition, int]] = defaultdict(dict)
         metadata: dict[str, dict[TopicPartition, str]] = defaultdict(dict)
         for saved in topic.offsets:
             tp, refill = TopicPartition(topic.name, saved.partition), refills[saved.partition]
-            offsets[saved.group][tp], metadata[saved.group][tp] = self._processors.group_offset(topic, saved, refill)
-        await for_each(offsets, lambda group: self._groups.commit(group, offsets[group], metadata[group]))
+            offsets[saved.group][tp], metadata[saved.group][tp] = self._processors.translate_group_offset(
+                topic, saved, refill
+            )
+        await for_each_concurrently(offsets, lambda group: self._groups.commit(group, offsets[group], metadata[group]))
 
 
-def _report(topic: SavedTopic, refills: list[Refill], settings: dict[str, str]) -> None:
-    records = count(sum(refill.count for refill in refills), "record")
+def _print_restored_topic(topic: SavedTopic, refills: list[Refill], settings: dict[str, str]) -> None:
+    records = format_count(sum(refill.count for refill in refills), "record")
     offsets = "new offsets" if any(refill.renumbered for refill in refills) else "the same offsets"
-    groups = count(len({offset.group for offset in topic.offsets}), "group")
+    groups = format_count(len({offset.group for offset in topic.offsets}), "group")
     if topic.queues:
-        groups += f", {count(len({saved.group for saved in topic.queues}), 'queue')}"
-    say(f"restored {topic.name}: {records} at {offsets}, {groups}")
+        groups += f", {format_count(len({saved.group for saved in topic.queues}), 'queue')}"
+    print_out(f"restored {topic.name}: {records} at {offsets}, {groups}")
     retention = int(settings["retention.ms"]) if "delete" in settings["cleanup.policy"] else -1
     if retention >= 0 and any(0 <= refill.first_timestamp < time.time() * 1000 - retention for refill in refills):
-        note(
+        print_err(
             f"warning: retention will delete old records of {topic.name}; a restore with -c retention.ms=-1 keeps them"
         )

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Awaitable, Mapping
 
 from logeion.cli.kit.common import NOT_AUTHORISED, CliError, T
-from logeion.client.admin.access import User, checked_result
+from logeion.client.admin.access import User, result_or_raise
 from logeion.client.admin.admin import (
     BROKER_RESOURCE,
     DESCRIBE_CONFIGS,
@@ -14,12 +14,12 @@ from logeion.client.admin.admin import (
     SET,
     TOPIC_RESOURCE,
     Admin,
-    name_config_permission,
+    add_config_permission_hint,
 )
-from logeion.client.errors import refusal
+from logeion.client.errors import error_from_code
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
-from logeion.client.permissions import name_permission, needs_permission
+from logeion.client.permissions import add_missing_permission, needs_permission
 from logeion.log.config import BROKER_NAMES
 from logeion.wire import apis
 from logeion.wire.errors import SecurityDisabledError, UnsupportedVersionError, for_code
@@ -34,58 +34,60 @@ OWN_SOURCE = {BROKER_RESOURCE: 3, CLIENT_METRICS: 7, GROUP: 8}
 THROTTLE = ".replication.throttled."
 
 
-async def read(cluster: Cluster) -> Shared:
+async def fetch_cluster_wide_state(cluster: Cluster) -> Shared:
     """Raises the broker's error if the user may not read a part."""
     admin = Admin(cluster)
-    resources = [(BROKER_RESOURCE, ""), *await _if_offered(_resources(admin, CLIENT_METRICS, GROUP))]
-    settings = [await own_settings(admin, *resource) for resource in resources]
+    resources = [(BROKER_RESOURCE, ""), *await _list_if_supported(_list_config_resources(admin, CLIENT_METRICS, GROUP))]
+    settings = [await fetch_config_overrides(admin, *resource) for resource in resources]
     return Shared(
         [setting for setting in settings if setting.values],
-        await _if_offered(admin.acls()),
-        await _if_offered(admin.quotas()),
-        await _if_offered(admin.users()),
+        await _list_if_supported(admin.acls()),
+        await _list_if_supported(admin.quotas()),
+        await _list_if_supported(admin.users()),
     )
 
 
 async def all_topics(cluster: Cluster) -> list[TopicInfo]:
     """The topics that are not internal. Raises CliError if ACLs hide one of them."""
     admin = Admin(cluster)
-    before = set(await _if_offered(_resources(admin, TOPIC_RESOURCE)))
+    before = set(await _list_if_supported(_list_config_resources(admin, TOPIC_RESOURCE)))
     topics = await admin.topics()
-    lasting = before.intersection(await _if_offered(_resources(admin, TOPIC_RESOURCE)))
+    lasting = before.intersection(await _list_if_supported(_list_config_resources(admin, TOPIC_RESOURCE)))
     if hidden := {name for kind, name in lasting if kind == TOPIC_RESOURCE} - {topic.name for topic in topics}:
         raise CliError(f"this user may not see {min(hidden)}", "use a super user, or name the topics", NOT_AUTHORISED)
     return [topic for topic in topics if not topic.internal]
 
 
-async def _if_offered(listing: Awaitable[list[T]]) -> list[T]:
+async def _list_if_supported(listing: Awaitable[list[T]]) -> list[T]:
     with contextlib.suppress(SecurityDisabledError, UnsupportedVersionError):
         return await listing
     return []
 
 
-async def _resources(admin: Admin, *kinds: int) -> list[tuple[int, str]]:
+async def _list_config_resources(admin: Admin, *kinds: int) -> list[tuple[int, str]]:
     answer = await admin.call(LIST_CONFIG_RESOURCES, apis.ListConfigResourcesRequest(list(kinds)))
     assert isinstance(answer, apis.ListConfigResourcesResponse)
     if answer.error_code:
-        raise name_permission(refusal(answer.error_code, "the list of resources with settings"), "DESCRIBE_CONFIGS")
+        raise add_missing_permission(
+            error_from_code(answer.error_code, "the list of resources with settings"), "DESCRIBE_CONFIGS"
+        )
     return [(resource.resource_type, resource.resource_name) for resource in answer.config_resources]
 
 
-async def own_settings(admin: Admin, kind: int, name: str) -> SavedSettings:
+async def fetch_config_overrides(admin: Admin, kind: int, name: str) -> SavedSettings:
     """What is set on this resource itself."""
     resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
     answer = await admin.call(DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]))
     assert isinstance(answer, apis.DescribeConfigsResponse)
     with needs_permission("DESCRIBE_CONFIGS", topic=name, group=name):
         own = [
-            config for config in checked_result(answer.results[0]).configs if config.config_source == OWN_SOURCE[kind]
+            config for config in result_or_raise(answer.results[0]).configs if config.config_source == OWN_SOURCE[kind]
         ]
     values = {config.name: config.value for config in own if config.value is not None and THROTTLE not in config.name}
     return SavedSettings(kind, name, values)
 
 
-async def check(admin: Admin, saved: Shared) -> None:
+async def check_restorable(admin: Admin, saved: Shared) -> None:
     """Raises an error if the cluster would refuse the settings, or has no authorizer for the ACLs."""
     await write_settings(admin, saved, validate_only=True)
     await _check_defaults(admin, saved)
@@ -102,7 +104,7 @@ async def _check_defaults(admin: Admin, saved: Shared) -> None:
     """A default such as log.retention.ms could delete records of the topics that the cluster has already."""
     wanted = next((setting.values for setting in saved.settings if setting.kind == BROKER_RESOURCE), {})
     if wanted and any(not topic.internal for topic in await admin.topics()):
-        now = (await own_settings(admin, BROKER_RESOURCE, "")).values
+        now = (await fetch_config_overrides(admin, BROKER_RESOURCE, "")).values
         for key in wanted.keys() & BROKER_NAMES.keys():
             if wanted[key] != now.get(key):
                 raise CliError(f"the saved {key}={wanted[key]} would change existing topics", "add --skip settings")
@@ -117,7 +119,7 @@ async def write_settings(admin: Admin, saved: Shared, *, validate_only: bool = F
         answer = await admin.call(INCREMENTAL_ALTER_CONFIGS, request)
         assert isinstance(answer, apis.IncrementalAlterConfigsResponse)
         if code := answer.responses[0].error_code:
-            raise name_config_permission(for_code(code)(answer.responses[0].error_message or ""), resource)
+            raise add_config_permission_hint(for_code(code)(answer.responses[0].error_message or ""), resource)
 
 
 async def new_users(admin: Admin, saved: Shared) -> list[User]:
@@ -126,7 +128,7 @@ async def new_users(admin: Admin, saved: Shared) -> list[User]:
     return [user for user in saved.users if user.name not in there]
 
 
-async def write_access(admin: Admin, saved: Shared, passwords: Mapping[str, str]) -> list[str]:
+async def restore_users_quotas_acls(admin: Admin, saved: Shared, passwords: Mapping[str, str]) -> list[str]:
     """Adds users, quotas and ACLs. Returns the users that are still missing, for lack of a password."""
     missing = await new_users(admin, saved)
     for user in missing:

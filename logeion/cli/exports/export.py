@@ -13,19 +13,19 @@ from logeion.cli.kit.common import (
     TIMEOUT,
     CliError,
     as_cli_error,
-    check_text,
+    check_arguments_utf8,
     connection_options,
-    count,
-    file_errors,
-    milliseconds,
+    format_count,
     new_cluster,
     output_option,
+    parse_timestamp_ms,
     print_json,
+    translate_file_errors,
 )
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.registry import registry_of, registry_option
-from logeion.cli.kit.terminal import note, say
-from logeion.cli.kit.user_code import NAMED, imported
+from logeion.cli.kit.registry import make_registry_client, registry_option
+from logeion.cli.kit.terminal import print_err, print_out
+from logeion.cli.kit.user_code import NAMED, import_object
 
 if TYPE_CHECKING:
     from logeion.client.frames.parts import Run
@@ -34,9 +34,9 @@ if TYPE_CHECKING:
     from logeion.client.topics import Topic
 
 
-def _time(context: click.Context, option: click.Parameter, text: str | None) -> int | None:
+def _parse_time_option(context: click.Context, option: click.Parameter, text: str | None) -> int | None:
     try:
-        return None if text is None else milliseconds(text)
+        return None if text is None else parse_timestamp_ms(text)
     except ValueError as cause:
         raise click.BadParameter(f"{cause}; write 2026-11-01T12:30, or milliseconds since 1970") from None
 
@@ -44,8 +44,10 @@ def _time(context: click.Context, option: click.Parameter, text: str | None) -> 
 @click.command()
 @click.argument("topic")
 @click.argument("folder", type=UserPath(file_okay=False, path_type=Path))
-@click.option("--since", metavar="TIME", callback=_time, help="Only records from this time on, in ISO form or ms.")
-@click.option("--until", metavar="TIME", callback=_time, help="Only records before this time.")
+@click.option(
+    "--since", metavar="TIME", callback=_parse_time_option, help="Only records from this time on, in ISO form or ms."
+)
+@click.option("--until", metavar="TIME", callback=_parse_time_option, help="Only records before this time.")
 @click.option("--type", "named", metavar="MODULE:NAME", help="Decode by this logeion.Topic, or by this class as JSON.")
 @click.option(
     "--subject", "subjects", metavar="SUBJECT", multiple=True,
@@ -90,8 +92,8 @@ def export(
     """
     import msgspec
 
-    from logeion.cli.kit.names import existing_topic
-    from logeion.client.frames.scan import TopicScan, need_pyarrow
+    from logeion.cli.kit.names import require_topic
+    from logeion.client.frames.scan import TopicScan, require_pyarrow
 
     from .folder import Folder, Plan
 
@@ -99,17 +101,17 @@ def export(
         raise click.UsageError("--type, --subject and --raw each say how to decode: give only one of them")
     if since is not None and until is not None and since > until:
         raise click.UsageError("--since is later than --until")
-    check_text()
-    with _errors():
-        need_pyarrow()
-        from .parquet import write
+    check_arguments_utf8()
+    with _translate_client_errors():
+        require_pyarrow()
+        from .parquet import write_files
 
-        typed = _typed(topic, named, text) if named or raw else None
-        with _connected(bootstrap, timeout_s) as (cluster, run):
-            run(existing_topic(cluster, topic))
+        typed = _build_typed_topic(topic, named, text) if named or raw else None
+        with _open_cluster(bootstrap, timeout_s) as (cluster, run):
+            run(require_topic(cluster, topic))
             target = Folder(folder)
             # The lock comes first: another run may write offsets above the ends that this run has seen.
-            with file_errors(folder), target.locked():
+            with translate_file_errors(folder), target.hold_lock():
                 scan = TopicScan(
                     cluster, run, typed or topic, since=since, until=until, on_decode_error=policy, subjects=subjects,
                     text=text and typed is None, wait=not no_wait, allow_gaps=allow_gaps,
@@ -117,26 +119,28 @@ def export(
                 options = {"--since": since, "--until": until, "--type": named, "--raw": raw, "--text": text}
                 skipping = sorted(subjects) if scan.policy == "skip" else None
                 plan = Plan(topic, scan.topic_id, options, [span.start for span in scan.spans], scan.columns, skipping)
-                missing = target.begin(plan, scan.spans, lambda: run(_source_id(cluster, topic)))
-                written = write(scan, missing, target, file_records)
+                missing = target.begin_export(plan, scan.spans, lambda: run(_fetch_source_topic_id(cluster, topic)))
+                written = write_files(scan, missing, target, file_records)
     if written.undecoded:
         fate = "the column _error says why" if scan.policy == "keep" else "no file has them"
-        note(f"note: {count(written.undecoded, 'record')} cannot be decoded; {fate}")
+        print_err(f"note: {format_count(written.undecoded, 'record')} cannot be decoded; {fate}")
     if output == "json":
         print_json({"topic": topic, "folder": str(folder), **msgspec.structs.asdict(written), "gaps": scan.gaps})
     else:
-        say(f"{count(written.records, 'record')} in {count(written.files, 'new file')} -> {folder}")
+        print_out(f"{format_count(written.records, 'record')} in {format_count(written.files, 'new file')} -> {folder}")
 
 
-async def _source_id(cluster: Cluster, topic: str) -> str | None:
-    from logeion.streams.cluster.layout import source_id
+async def _fetch_source_topic_id(cluster: Cluster, topic: str) -> str | None:
+    from logeion.streams.cluster.layout import fetch_mirror_source_id
 
-    if (found := await source_id(cluster, topic)) is None:
-        note(f"note: if a mirror has copied {topic}, the export needs the DescribeConfigs permission on it to go on")
+    if (found := await fetch_mirror_source_id(cluster, topic)) is None:
+        print_err(
+            f"note: if a mirror has copied {topic}, the export needs the DescribeConfigs permission on it to go on"
+        )
     return found
 
 
-def _typed(topic: str, named: str | None, text: bool) -> Topic[Any, Any]:
+def _build_typed_topic(topic: str, named: str | None, text: bool) -> Topic[Any, Any]:
     """The topic with the types that ``--type`` names, or with those of ``--raw``."""
     import copy
 
@@ -147,7 +151,7 @@ def _typed(topic: str, named: str | None, text: bool) -> Topic[Any, Any]:
         return Topic(topic, key=plain, value=plain)
     if (parts := NAMED.fullmatch(named)) is None:
         raise click.UsageError(f"--type {named!r}: write MODULE:NAME, such as shop.events:Order")
-    found = imported(*parts.groups())
+    found = import_object(*parts.groups())
     if not isinstance(found, Topic):
         return Topic(topic, key=plain, value=found, codec="protobuf" if hasattr(found, "DESCRIPTOR") else "json")
     if text:
@@ -158,13 +162,13 @@ def _typed(topic: str, named: str | None, text: bool) -> Topic[Any, Any]:
 
 
 @contextlib.contextmanager
-def _connected(bootstrap: str, timeout_s: float) -> Iterator[tuple[Cluster, Run]]:
+def _open_cluster(bootstrap: str, timeout_s: float) -> Iterator[tuple[Cluster, Run]]:
     """A cluster whose loop runs only while this thread waits for it. So Ctrl-C also ends the writing of a file."""
     import asyncio
 
     with asyncio.Runner() as runner:
         cluster = new_cluster(bootstrap, timeout_s)
-        registry_of(cluster)  # gives the cluster the registry's settings
+        make_registry_client(cluster)  # gives the cluster the registry's settings
         try:
             runner.run(cluster.start())
             yield cluster, runner.run
@@ -173,7 +177,7 @@ def _connected(bootstrap: str, timeout_s: float) -> Iterator[tuple[Cluster, Run]
 
 
 @contextlib.contextmanager
-def _errors() -> Iterator[None]:
+def _translate_client_errors() -> Iterator[None]:
     """Turns the client's errors into CliErrors whose hints name this command's options."""
     from logeion.client.errors import GapError, RegistryError
     from logeion.client.frames.source import OpenTransactionError

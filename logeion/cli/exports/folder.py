@@ -20,11 +20,11 @@ from typing import Any
 import msgspec
 
 from logeion.cli.kit.common import CliError
-from logeion.cli.kit.terminal import note
-from logeion.client.frames.kinds import Kind, lost_column
+from logeion.cli.kit.terminal import print_err
+from logeion.client.frames.kinds import Kind, find_incompatible_column
 from logeion.client.frames.source import Span
 from logeion.log.disk.files import Files
-from logeion.volumes import contents
+from logeion.volumes import list_non_system_entries
 
 # Readers of Parquet leave out the names that begin with "_" or ".".
 PLAN, LOCK, UNFINISHED = "_export.json", ".lock", ".unfinished"
@@ -49,7 +49,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     columns: Kind
     skipping: list[str] | None = None
 
-    def continued(self, now: Plan) -> Plan:
+    def merge_later_run(self, now: Plan) -> Plan:
         """This plan with the columns of a later run. Raises CliError if that run would write other rows."""
         if now.topic != self.topic:
             raise CliError(f"the folder has the export of {self.topic!r}, not of {now.topic!r}", NEW_FOLDER)
@@ -58,17 +58,17 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             raise CliError(f"the folder has the export of another topic {self.topic!r}: {reason}", NEW_FOLDER)
         for option, value in now.options.items():
             if value != (before := self.options.get(option)):
-                message = f"the folder's export was begun with {option} {_shown(before)}, not {_shown(value)}"
+                message = f"the folder's export was begun with {option} {_format_option_value(before)}, not {_format_option_value(value)}"
                 raise CliError(message, f"repeat the options of the first run, or {NEW_FOLDER}")
         if self.skipping not in (None, now.skipping):
             message = "an earlier run with --on-decode-error skip has left out records that this run might have"
             raise CliError(message, f"repeat the options of the last run, or {NEW_FOLDER}")
-        if (lost := lost_column(self.columns, now.columns)) is not None:
+        if (lost := find_incompatible_column(self.columns, now.columns)) is not None:
             message = f"the column {lost!r} of the folder's files would be missing, or have another type"
             raise CliError(message, f"repeat the options of the last run, or {NEW_FOLDER}")
         return msgspec.structs.replace(self, columns=now.columns)
 
-    def missing(self, now: Iterable[Span], files: Iterable[Span]) -> list[Span]:
+    def missing_spans(self, now: Iterable[Span], files: Iterable[Span]) -> list[Span]:
         """The offsets from the plan's starts to the ends of ``now`` that no file has. Raises CliError."""
         ends = {span.partition: span.end for span in now}
         # A partition that was added later begins at 0.
@@ -77,21 +77,21 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         for file in sorted(files):
             if file.end > ends.get(file.partition, -1):
                 reason = "the log has lost records, or the file belongs to another export"
-                raise CliError(f"{name_of(file)} has offsets that {self.topic!r} lacks: {reason}", NEW_FOLDER)
+                raise CliError(f"{span_file_name(file)} has offsets that {self.topic!r} lacks: {reason}", NEW_FOLDER)
             if file.start < reached[file.partition]:
                 hint = f"remove the files that were copied into the folder, or {NEW_FOLDER}"
-                raise CliError(f"{name_of(file)} overlaps another file, or the export's start", hint)
+                raise CliError(f"{span_file_name(file)} overlaps another file, or the export's start", hint)
             missing.append(Span(file.partition, reached[file.partition], file.start))
             reached[file.partition] = file.end
         missing += [Span(number, reached[number], end) for number, end in ends.items()]
         return sorted(span for span in missing if span.start < span.end)
 
 
-def _shown(value: object) -> str:
+def _format_option_value(value: object) -> str:
     return "unset" if value is None else msgspec.json.encode(value).decode()
 
 
-def name_of(span: Span) -> str:
+def span_file_name(span: Span) -> str:
     """The name of the file with these offsets."""
     return f"{span.partition}-{span.start:012}-{span.end - 1:012}.parquet"
 
@@ -106,10 +106,10 @@ class Folder:
         self.unfinished: Path = path / UNFINISHED
 
     @contextlib.contextmanager
-    def locked(self) -> Iterator[None]:
+    def hold_lock(self) -> Iterator[None]:
         """Makes the folder if need be, and keeps other exports out."""
         self._path.mkdir(parents=True, exist_ok=True)
-        names = {entry.name for entry in contents(self._path)}
+        names = {entry.name for entry in list_non_system_entries(self._path)}
         if PLAN not in names and names - {LOCK, f"{PLAN}.tmp"}:
             raise CliError(f"{self._path} is not empty, and has no {PLAN}", NEW_FOLDER)
         try:
@@ -122,7 +122,7 @@ class Folder:
             self.unfinished.unlink(missing_ok=True)
             os.close(lock)
 
-    def begin(self, now: Plan, spans: list[Span], source_id: Callable[[], str | None]) -> list[Span]:
+    def begin_export(self, now: Plan, spans: list[Span], source_id: Callable[[], str | None]) -> list[Span]:
         """Compares this run with the earlier ones, and stores its plan. Returns the offsets to be written.
 
         ``source_id`` gives the id of the topic from which a mirror has copied this one.
@@ -140,38 +140,40 @@ class Folder:
         files = [Span(int(name[1]), int(name[2]), int(name[3]) + 1) for name in names]
         plan = msgspec.structs.replace(now, skipping=None)
         if before is not None and files:
-            plan = before.continued(now)
+            plan = before.merge_later_run(now)
         elif before is not None and (before.topic_id, before.options) == (now.topic_id, now.options):
             plan = msgspec.structs.replace(plan, starts=before.starts)  # no file binds the columns yet
-        missing = plan.missing(spans, files)
+        missing = plan.missing_spans(spans, files)
         if plan != stored:
             if before is not None and files and plan.columns != before.columns:
-                note("note: the new files have more columns; DuckDB reads old and new files with union_by_name=true")
-            self._store(plan)
+                print_err(
+                    "note: the new files have more columns; DuckDB reads old and new files with union_by_name=true"
+                )
+            self._save_plan(plan)
         if now.skipping != plan.skipping:
             self._plan_with_skips = msgspec.structs.replace(plan, skipping=now.skipping)
         return missing
 
-    def _store(self, plan: Plan) -> None:
+    def _save_plan(self, plan: Plan) -> None:
         content = msgspec.json.format(msgspec.json.encode(plan)) + b"\n"
         self._files.replace_file(str(self._path / PLAN), content, durable=True)
         self._files.sync_dir(str(self._path))
 
-    def finish(self, span: Span, undecoded: int = 0) -> None:
+    def commit_file(self, span: Span, undecoded: int = 0) -> None:
         """Gives the unfinished file the name of these offsets, durably. ``undecoded`` counts their bad records."""
         if undecoded and self._plan_with_skips is not None:
-            self._store(self._plan_with_skips)
+            self._save_plan(self._plan_with_skips)
             self._plan_with_skips = None
-        self._rename(name_of(span))
+        self._sync_and_rename(span_file_name(span))
 
-    def keep_columns(self, content: bytes) -> None:
+    def write_schema_file(self, content: bytes) -> None:
         """Makes this Parquet file without rows the folder's first file."""
         path = self._path / COLUMNS
         if not path.exists() or path.stat().st_size != len(content) or path.read_bytes() != content:
             self.unfinished.write_bytes(content)
-            self._rename(COLUMNS)
+            self._sync_and_rename(COLUMNS)
 
-    def _rename(self, name: str) -> None:
+    def _sync_and_rename(self, name: str) -> None:
         with self.unfinished.open("rb+") as file:
             self._files.fdatasync(file.fileno())
         self.unfinished.rename(self._path / name)

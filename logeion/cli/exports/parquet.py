@@ -30,13 +30,13 @@ class Written(msgspec.Struct):
     undecoded: int = 0
 
 
-def write(scan: TopicScan, spans: list[Span], folder: Folder, file_records: int) -> Written:
+def write_files(scan: TopicScan, spans: list[Span], folder: Folder, file_records: int) -> Written:
     """Writes files that cover these spans without a gap. Raises OSError, and what the scan raises."""
     written, without_rows = Written(), io.BytesIO()
     _write_file(without_rows, scan.schema, iter(()), file_records)
-    folder.keep_columns(without_rows.getvalue())
+    folder.write_schema_file(without_rows.getvalue())
 
-    def pieces_of(span: Span) -> Iterator[Piece]:
+    def scan_span(span: Span) -> Iterator[Piece]:
         at = span.start
         for piece in scan.pieces(span, file_records):
             written.records += piece.batch.num_rows
@@ -48,13 +48,13 @@ def write(scan: TopicScan, spans: list[Span], folder: Folder, file_records: int)
     stopped: DecodeError | GapError | None = None
     with ProgressBar(sum(span.end - span.start for span in spans)) as progress:
         for span in spans:
-            pieces, start = pieces_of(span), span.start
+            pieces, start = scan_span(span), span.start
             try:
                 while start < span.end:
                     undecoded_before = written.undecoded
                     with folder.unfinished.open("wb") as file:
                         end = _write_file(file, scan.schema, pieces, file_records)
-                    folder.finish(Span(span.partition, start, end), written.undecoded - undecoded_before)
+                    folder.commit_file(Span(span.partition, start, end), written.undecoded - undecoded_before)
                     written.files += 1
                     start = end
             except (DecodeError, GapError) as error:

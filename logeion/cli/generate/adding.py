@@ -9,14 +9,14 @@ import re
 import tempfile
 from pathlib import Path
 
-from logeion.actors.settings.addresses import advertised, parse_address, show_address
+from logeion.actors.settings.addresses import advertised_host_port, format_address, parse_address
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.loading import load
-from logeion.addresses import canonical
+from logeion.addresses import canonical_host
 from logeion.cli.generate import layout
-from logeion.cli.generate.secured import CERTS, certify
-from logeion.cli.kit.common import NOT_FOUND, CliError, file_errors
-from logeion.cli.kit.terminal import say
+from logeion.cli.generate.secured import CERTS, issue_node_certificates
+from logeion.cli.kit.common import NOT_FOUND, CliError, translate_file_errors
+from logeion.cli.kit.terminal import print_out
 from logeion.errors import ConfigError
 
 _BY_HAND = "add this host by hand, as docs/operate/lifecycle.md says"
@@ -24,37 +24,39 @@ _BY_HAND = "add this host by hand, as docs/operate/lifecycle.md says"
 
 def add_host(out: Path, host: str, marker: str, secure: bool) -> int:
     """Writes the files of the next node, and returns its id. ``marker`` is a file that this kind of folder has."""
-    with file_errors(out):
-        nodes = _nodes(out, marker)
+    with translate_file_errors(out):
+        nodes = _load_node_configs(out, marker)
         for other, config in nodes.items():
-            if canonical(config.cluster_address()[0]) == canonical(host):
+            if canonical_host(config.cluster_address()[0]) == canonical_host(host):
                 raise CliError(f"{host} is the host of node {other}", f"install it from {out}/node-{other}.toml")
         last = max(nodes)
-        node, listed = last + 1, _list_of(out, last, nodes[last], secure)
-        settings = _moved(_read(out / f"node-{last}.toml"), last, nodes[last].cluster_address()[0], host)
-        _check_moved(settings, node, host, out / f"node-{last}.toml")
+        node, listed = last + 1, _next_node_file_list(out, last, nodes[last], secure)
+        settings = _settings_for_next_node(
+            _read_utf8(out / f"node-{last}.toml"), last, nodes[last].cluster_address()[0], host
+        )
+        _check_next_node_settings(settings, node, host, out / f"node-{last}.toml")
         texts = {f"node-{node}.toml": settings} | ({f"node-{node}.files": listed} if listed else {})
         if (out / "install.sh").exists() and not (out / "push.sh").exists():
-            texts["push.sh"] = layout.template("push.sh")  # the folders of 0.2.0 have none
-        edited = _edited(out, node, host, nodes[last].listeners.port, listed)
-        layout.check_new(out, texts)
+            texts["push.sh"] = layout.render_template("push.sh")  # the folders of 0.2.0 have none
+        edited = _add_node_to_shared_files(out, node, host, nodes[last].listeners.port, listed)
+        layout.check_files_absent(out, texts)
         if listed:
-            certify(out, {node: [host]})
-        layout.write(out, texts)
+            issue_node_certificates(out, {node: [host]})
+        layout.write_new_files(out, texts)
         for path, text in edited.items():
             path.write_text(text, encoding="utf-8")
-            say(f"added node {node} to {path}")
+            print_out(f"added node {node} to {path}")
     return node
 
 
-def _read(path: Path) -> str:
+def _read_utf8(path: Path) -> str:
     try:
         return path.read_text(encoding="utf-8-sig")
     except UnicodeDecodeError:
         raise CliError(f"{path} is not UTF-8", "save the file as UTF-8") from None
 
 
-def _nodes(out: Path, marker: str) -> dict[int, Config]:
+def _load_node_configs(out: Path, marker: str) -> dict[int, Config]:
     paths = {int(path.stem[5:]): path for path in out.glob("node-*.toml") if path.stem[5:].isdecimal()}
     if not paths or not (out / marker).exists():
         missing = marker if paths else "node-N.toml"
@@ -66,7 +68,7 @@ def _nodes(out: Path, marker: str) -> dict[int, Config]:
         raise CliError(str(error), "correct the file") from error
 
 
-def _list_of(out: Path, last: int, config: Config, secure: bool) -> str:
+def _next_node_file_list(out: Path, last: int, config: Config, secure: bool) -> str:
     """The next node's list of files; empty for a cluster without certificates."""
     path = out / f"node-{last}.files"
     if not path.exists():
@@ -77,54 +79,58 @@ def _list_of(out: Path, last: int, config: Config, secure: bool) -> str:
         # A new authority would make certificates that no node trusts.
         if not key.exists():
             raise CliError(f"{key} is missing", "put the authority's key back: it signs the new node's certificate")
-    return _next_files(_read(path), last)
+    return _renumber_node_files(_read_utf8(path), last)
 
 
-def _next_files(text: str, last: int) -> str:
+def _renumber_node_files(text: str, last: int) -> str:
     return re.sub(rf"\b(node|cluster)-{last}\.(pem|key|files)\b", rf"\1-{last + 1}.\2", text)
 
 
-def _moved(settings: str, last: int, old: str, new: str) -> str:
+def _settings_for_next_node(settings: str, last: int, old: str, new: str) -> str:
     """The settings of node ``last`` on the host ``old``, for the next node on the host ``new``."""
 
-    def with_address(line: re.Match[str]) -> str:
-        was, now = (layout.bound(old), layout.bound(new)) if line[1] == "bind" else (old, new)
+    def replace_address(line: re.Match[str]) -> str:
+        was, now = (layout.bind_address(old), layout.bind_address(new)) if line[1] == "bind" else (old, new)
         text = line[0].replace(f'"{was}"', f'"{now}"')
         before, after = (f'"[{host}]:' if ":" in host else f'"{host}:' for host in (was, now))
         return text.replace(before, after)
 
-    settings = re.sub(rf"(?m)^id *= *{last}\b", f"id = {last + 1}", _next_files(settings, last))
-    return re.sub(r"(?m)^(bind|advertise) *=.*", with_address, settings)
+    settings = re.sub(rf"(?m)^id *= *{last}\b", f"id = {last + 1}", _renumber_node_files(settings, last))
+    return re.sub(r"(?m)^(bind|advertise) *=.*", replace_address, settings)
 
 
-def _check_moved(settings: str, node: int, host: str, model: Path) -> None:
+def _check_next_node_settings(settings: str, node: int, host: str, model: Path) -> None:
     """Raises CliError if edits of the model have kept its id or its address from being replaced."""
     with tempfile.TemporaryDirectory() as scratch:
         path = Path(scratch) / "node.toml"
         path.write_text(settings, encoding="utf-8")
         config = load(path).config
-    named_hosts = {config.cluster_address()[0], parse_address(advertised(config.listeners), 0)[0]}
+    named_hosts = {config.cluster_address()[0], parse_address(advertised_host_port(config.listeners), 0)[0]}
     if config.node.id != node or named_hosts != {host}:
         raise CliError(f"the id and the addresses in {model} are not in their generated form", _BY_HAND)
 
 
-def _edited(out: Path, node: int, host: str, port: int, listed: str) -> dict[Path, str]:
+def _add_node_to_shared_files(out: Path, node: int, host: str, port: int, listed: str) -> dict[Path, str]:
     """The new texts of the files that name all nodes."""
     edited = {}
     if (path := out / "inventory.ini").exists():
-        edited[path] = _inserted(path, _read(path), r"logeion_node=\d+.*\n", layout.inventory_row(node, host))
+        edited[path] = _insert_after_last_match(
+            path, _read_utf8(path), r"logeion_node=\d+.*\n", layout.inventory_row(node, host)
+        )
     for path in filter(Path.exists, (out / "admin.properties", out / "client.properties") if listed else ()):
         # The profiles must still reach the cluster after its first hosts are replaced.
-        edited[path] = _inserted(path, _read(path), r"(?m)^bootstrap[.]servers *=.*", f",{show_address(host, port)}")
+        edited[path] = _insert_after_last_match(
+            path, _read_utf8(path), r"(?m)^bootstrap[.]servers *=.*", f",{format_address(host, port)}"
+        )
     if (path := out / "compose.yaml").exists():
-        if layout.HOST_NETWORK not in (text := _read(path)):
+        if layout.HOST_NETWORK not in (text := _read_utf8(path)):
             raise CliError(f"{path} runs all nodes on one machine", "--add is for a folder that was written for HOSTS")
-        text = _inserted(path, text, r"\n(?=\nvolumes:\n)", layout.service(node, listed))
-        edited[path] = _inserted(path, text, r"(?m)^  data-\d+:\n(    .*\n)*", f"  data-{node}:\n")
+        text = _insert_after_last_match(path, text, r"\n(?=\nvolumes:\n)", layout.render_compose_service(node, listed))
+        edited[path] = _insert_after_last_match(path, text, r"(?m)^  data-\d+:\n(    .*\n)*", f"  data-{node}:\n")
     return edited
 
 
-def _inserted(path: Path, text: str, after: str, new: str) -> str:
+def _insert_after_last_match(path: Path, text: str, after: str, new: str) -> str:
     """The text with ``new`` behind the last match of ``after``."""
     ends = [found.end() for found in re.finditer(after, text)]
     if not ends:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import click
 
 from logeion.addresses import is_host
-from logeion.certificates import AUTHORITY_DAYS, DAYS, LOOPBACK, Authority, files_of
+from logeion.certificates import AUTHORITY_DAYS, DAYS, LOOPBACK, Authority, cert_and_key_paths
 from logeion.cli.kit.common import CliError, print_table
 from logeion.cli.kit.paths import UserPath
 from logeion.errors import ConfigError
@@ -56,29 +56,29 @@ def certs(out: Path, nodes: tuple[str, ...], clients: tuple[str, ...], days: int
     """
     if not nodes and not clients:
         nodes, clients = (",".join(LOOPBACK),), ("admin",)
-    wanted = [certificate for number, text in enumerate(nodes, 1) for certificate in _of_node(number, text)]
-    wanted += map(_of_client, clients)
-    rows = [(name, "an authority; keep its key off the nodes") for name in issue(out, wanted, days, renew)]
+    wanted = [certificate for number, text in enumerate(nodes, 1) for certificate in _parse_node_option(number, text)]
+    wanted += map(_client_cert_spec, clients)
+    rows = [(name, "an authority; keep its key off the nodes") for name in issue_certificates(out, wanted, days, renew)]
     rows += [(certificate.name, certificate.purpose) for certificate in wanted]
     print_table(["files", "for"], [(f"{out / name}.pem, .key", purpose) for name, purpose in rows])
     if nodes:
         click.echo(f'\nSettings of {wanted[0].name}:\n\n[listeners]\nprotocol = "SSL"\nclient_auth = "required"')
-        _print_section("tls", out, wanted[0])
+        _print_tls_config_section("tls", out, wanted[0])
     if len(nodes) > 1:
-        _print_section("cluster", out, wanted[1])
+        _print_tls_config_section("cluster", out, wanted[1])
     if nodes:
         click.echo(
             "\n# With these settings, clients log in by certificates. docs/operate/setup.md uses passwords instead."
         )
 
 
-def issue(out: Path, wanted: Sequence[Wanted], days: int = DAYS, renew: bool = False) -> list[str]:
+def issue_certificates(out: Path, wanted: Sequence[Wanted], days: int = DAYS, renew: bool = False) -> list[str]:
     """Makes the certificates, and returns the names of their authorities. Raises CliError."""
     try:
-        _check_new(out, [certificate.name for certificate in wanted], renew)
+        _check_cert_names_unused(out, [certificate.name for certificate in wanted], renew)
         authorities = {name: Authority(out, name) for name in sorted({certificate.authority for certificate in wanted})}
         for certificate in wanted:
-            authorities[certificate.authority].issue(
+            authorities[certificate.authority].issue_certificate(
                 certificate.name, hosts=certificate.hosts, subject=certificate.subject, days=days
             )
     except (OSError, ConfigError) as error:
@@ -86,17 +86,17 @@ def issue(out: Path, wanted: Sequence[Wanted], days: int = DAYS, renew: bool = F
     return list(authorities)
 
 
-def _of_node(number: int, text: str) -> list[Wanted]:
+def _parse_node_option(number: int, text: str) -> list[Wanted]:
     if numbered := re.fullmatch(r"([0-9]{1,10})=(.*)", text):
         number, text = int(numbered[1]), numbered[2]
     hosts = tuple(host.strip() for host in text.split(","))
     for host in hosts:
         if not is_host(host.removeprefix("*.")):
             raise click.BadParameter(f"{host!r} is no host name or address without a port", param_hint="--node")
-    return of_node(number, hosts)
+    return node_cert_specs(number, hosts)
 
 
-def of_node(number: int, names: Sequence[str]) -> list[Wanted]:
+def node_cert_specs(number: int, names: Sequence[str]) -> list[Wanted]:
     """The two certificates of a node with these names and addresses."""
     hosts = tuple(names)
     return [
@@ -105,25 +105,28 @@ def of_node(number: int, names: Sequence[str]) -> list[Wanted]:
     ]
 
 
-def _of_client(user: str) -> Wanted:
+def _client_cert_spec(user: str) -> Wanted:
     if not re.fullmatch(_USER, user):
         raise click.BadParameter(f"{user!r}: use up to 64 letters, digits and _.@-", param_hint="--client")
     return Wanted(f"client-{user}", "ca", f"the principal User:CN={user}", subject=f"CN={user}")
 
 
-def _check_new(out: Path, names: list[str], renew: bool) -> None:
+def _check_cert_names_unused(out: Path, names: list[str], renew: bool) -> None:
     for name in names:
         if names.count(name) > 1:
             raise click.UsageError(f"{name} is asked for twice")
-        for file in files_of(out, name):
+        for file in cert_and_key_paths(out, name):
             if file.exists() and not renew:
                 raise CliError(
                     f"{file} exists", "add --renew to replace it; a further node needs its id: --node ID=HOST"
                 )
 
 
-def _print_section(section: str, out: Path, certificate: Wanted) -> None:
-    files = {**files_of(out, certificate.name)._asdict(), "ca_file": files_of(out, certificate.authority).cert_file}
+def _print_tls_config_section(section: str, out: Path, certificate: Wanted) -> None:
+    files = {
+        **cert_and_key_paths(out, certificate.name)._asdict(),
+        "ca_file": cert_and_key_paths(out, certificate.authority).cert_file,
+    }
     click.echo(f"\n[{section}]")
     for key, file in files.items():
         click.echo(f"{key} = {json.dumps(str(file), ensure_ascii=False)}")

@@ -13,11 +13,11 @@ _MANAGER, _CONTROLLER = "kafka_server_replicamanager", "kafka_controller_kafkaco
 _TOPICS = "kafka_server_brokertopicmetrics"
 
 
-def _rate(label: str, metric: str) -> str:
+def _rate_query(label: str, metric: str) -> str:
     return f"sum by ({label}) (rate({metric}[$__rate_interval]))"
 
 
-def _increase(label: str, metric: str) -> str:
+def _increase_query(label: str, metric: str) -> str:
     return f"sum by ({label}) (increase({metric}[$__rate_interval]))"
 
 
@@ -33,39 +33,43 @@ FIGURES: list[tuple[str, str, bool]] = [
 # Rows of charts: title, Grafana's unit, and query. The first label after "by" names a line.
 CHARTS: dict[str, list[tuple[str, str, str]]] = {
     "Clients": [
-        ("Records produced", "cps", f"topk(10, {_rate('topic', f'{_TOPICS}_messagesin_total')})"),
-        ("Bytes produced", "Bps", _rate("instance", f"{_TOPICS}_bytesin_total")),
-        ("Bytes fetched", "Bps", _rate("instance", f"{_TOPICS}_bytesout_total")),
+        ("Records produced", "cps", f"topk(10, {_rate_query('topic', f'{_TOPICS}_messagesin_total')})"),
+        ("Bytes produced", "Bps", _rate_query("instance", f"{_TOPICS}_bytesin_total")),
+        ("Bytes fetched", "Bps", _rate_query("instance", f"{_TOPICS}_bytesout_total")),
         (
             "Largest lags",
             "short",
             "topk(10, sum by (consumergroup) (max without (instance) (kafka_consumergroup_lag_sum)))",
         ),
-        ("Refused batches", "cps", _rate("instance", f"{_TOPICS}_failedproducerequests_total")),
+        ("Refused batches", "cps", _rate_query("instance", f"{_TOPICS}_failedproducerequests_total")),
         ("Connections", "short", "sum by (instance) (kafka_server_socket_server_metrics_connection_count)"),
     ],
     "Partitions": [
         ("Leaders", "short", f"sum by (instance) ({_MANAGER}_leadercount)"),
-        ("ISR shrinks", "short", _increase("instance", f"{_MANAGER}_isrshrinks_total")),
+        ("ISR shrinks", "short", _increase_query("instance", f"{_MANAGER}_isrshrinks_total")),
         ("Largest topics, all replicas", "bytes", "topk(10, sum by (topic) (kafka_log_log_size))"),
     ],
     "Actors": [
-        ("Failures", "short", _increase("kind", "logeion_actor_failures_total")),
+        ("Failures", "short", _increase_query("kind", "logeion_actor_failures_total")),
         ("Most restarts", "short", "topk(10, sum by (actor) (logeion_actor_restarts_total))"),
         (
             "Gap after a failure, p99",
             "s",
-            f"histogram_quantile(0.99, {_rate('kind, le', 'logeion_actor_gap_seconds_bucket')})",
+            f"histogram_quantile(0.99, {_rate_query('kind, le', 'logeion_actor_gap_seconds_bucket')})",
         ),
         ("Waiting messages", "short", "sum by (kind) (logeion_actor_waiting_messages)"),
-        ("Time in handlers", "percentunit", _rate("kind", "logeion_actor_handler_seconds_total")),
-        ("Leader elections", "short", _increase("instance", "logeion_leader_elections_total")),
+        ("Time in handlers", "percentunit", _rate_query("kind", "logeion_actor_handler_seconds_total")),
+        ("Leader elections", "short", _increase_query("instance", "logeion_leader_elections_total")),
     ],
     "Hosts": [
-        ("CPU", "percentunit", _rate("instance", "process_cpu_seconds_total")),
+        ("CPU", "percentunit", _rate_query("instance", "process_cpu_seconds_total")),
         ("Memory", "bytes", "sum by (instance) (logeion_memory_bytes)"),
         ("Free disk", "bytes", "sum by (instance) (logeion_disk_free_bytes)"),
-        ("Fsync, p99", "s", f"histogram_quantile(0.99, {_rate('instance, le', 'logeion_disk_sync_seconds_bucket')})"),
+        (
+            "Fsync, p99",
+            "s",
+            f"histogram_quantile(0.99, {_rate_query('instance, le', 'logeion_disk_sync_seconds_bucket')})",
+        ),
     ],
 }
 
@@ -78,22 +82,22 @@ def grafana() -> None:
     Example:
       logeion generate grafana > logeion.json
     """
-    click.echo(json.dumps(dashboard(), indent=2))
+    click.echo(json.dumps(build_dashboard(), indent=2))
 
 
-def dashboard() -> dict[str, Any]:
+def build_dashboard() -> dict[str, Any]:
     """The dashboard. A person chooses the data source and the cluster's jobs at its top."""
     panels = []
     for number, (title, query, bad) in enumerate(FIGURES):
         steps: list[object] = [{"color": "green", "value": None}, {"color": "red", "value": 1}]
         colors = {"thresholds": {"mode": "absolute", "steps": steps[: 1 + bad]}}
-        panels.append(_place("stat", title, 4 * number, 0, 4, 4) | _query(query, colors))
+        panels.append(_panel_layout("stat", title, 4 * number, 0, 4, 4) | _panel_query(query, colors))
     y = 4
     for row, charts in CHARTS.items():
-        panels.append(_place("row", row, 0, y, 24, 1))
+        panels.append(_panel_layout("row", row, 0, y, 24, 1))
         for number, (title, unit, query) in enumerate(charts):
-            place = _place("timeseries", title, number % 3 * 8, y + 1 + number // 3 * 8, 8, 8)
-            panels.append(place | _query(query, {"unit": unit, "min": 0}))
+            place = _panel_layout("timeseries", title, number % 3 * 8, y + 1 + number // 3 * 8, 8, 8)
+            panels.append(place | _panel_query(query, {"unit": unit, "min": 0}))
         y += 1 + len(charts) // 3 * 8
     jobs = {
         "name": "job",
@@ -116,11 +120,11 @@ def dashboard() -> dict[str, Any]:
     }
 
 
-def _place(kind: str, title: str, x: int, y: int, width: int, height: int) -> dict[str, Any]:
+def _panel_layout(kind: str, title: str, x: int, y: int, width: int, height: int) -> dict[str, Any]:
     return {"type": kind, "title": title, "gridPos": {"x": x, "y": y, "w": width, "h": height}}
 
 
-def _query(query: str, defaults: object) -> dict[str, Any]:
+def _panel_query(query: str, defaults: object) -> dict[str, Any]:
     label = re.search(r"by \((\w+)", query)
     target = {
         "refId": "A",

@@ -11,10 +11,10 @@ from typing import Any
 
 import click
 
-from logeion.cli.jobs.directory import through_links, working_directory
-from logeion.cli.jobs.run import SETTINGS, most_of, program_of, run_options
+from logeion.cli.jobs.directory import path_via_symlinks, working_directory
+from logeion.cli.jobs.run import SETTINGS, instance_limit, resolve_executable, run_options
 from logeion.cli.kit import profiles
-from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.terminal import print_err, print_out
 
 
 class OrJob(click.Command):
@@ -42,14 +42,14 @@ def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, *
     directory = str(folder)
     if not directory.isprintable() or directory.endswith((" ", "\\")):
         raise click.UsageError(f"a unit cannot name the working directory {directory!r}")
-    options["max_instances"] = most_of(options)
+    options["max_instances"] = instance_limit(options)
     options["state_dir"] = os.path.abspath(options["state_dir"] or f"/var/lib/logeion-jobs/{name}")
-    if profiles.current().remembered:
+    if profiles.current_profile().remembered:
         raise click.UsageError("the profile in use is yours: name the program's own profile with --profile")
-    if source := profiles.current().source:
+    if source := profiles.current_profile().source:
         options["profile"] = os.path.abspath(profiles.path_of(source))
     words = [
-        through_links(sys.executable, folder),
+        path_via_symlinks(sys.executable, folder),
         "-m",
         "logeion",
         "run",
@@ -57,20 +57,22 @@ def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, *
         f"--bootstrap={bootstrap}",
     ]
     words += [f"--{key.replace('_', '-')}={value}" for key, value in sorted(options.items()) if value is not None]
-    words += ["--", program_of(command, folder), *command[1:]]
+    words += ["--", resolve_executable(command, folder), *command[1:]]
     unit = Template((files("logeion.cli") / "templates" / "job.service").read_text(encoding="utf-8")).substitute(
         name=name,
         user=user,
-        command=" ".join(map(quoted, words)),
+        command=" ".join(map(quote_for_systemd, words)),
         directory=directory.replace("%", "%%"),
         stop_s=round(options["stop_timeout"] + FAREWELL_S) + 10,
     )
-    say(unit.rstrip("\n"))
-    note(f"Save this as /etc/systemd/system/{name}.service. The user {user} must be able to read all that it names.")
-    note(f"Then: sudo useradd --system {user}; sudo systemctl enable --now {name}")
+    print_out(unit.rstrip("\n"))
+    print_err(
+        f"Save this as /etc/systemd/system/{name}.service. The user {user} must be able to read all that it names."
+    )
+    print_err(f"Then: sudo useradd --system {user}; sudo systemctl enable --now {name}")
 
 
-def quoted(word: str) -> str:
+def quote_for_systemd(word: str) -> str:
     r"""One argument of ``ExecStart``, in which systemd would replace ``%`` and ``$`` and read escapes.
 
     >>> print(*map(quoted, ["--n=1", "a b", "100%", "$HOME", ";", "", "\n"]))

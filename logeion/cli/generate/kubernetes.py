@@ -16,9 +16,9 @@ import click
 
 from logeion.certificates import LOOPBACK
 from logeion.cli.generate import layout
-from logeion.cli.generate.layout import ADMIN_PORT, CLUSTER_PORT, KAFKA_PORT, SECURED_PORT, template
-from logeion.cli.generate.secured import CERTS, certify, secured_files
-from logeion.cli.kit.terminal import say
+from logeion.cli.generate.layout import ADMIN_PORT, CLUSTER_PORT, KAFKA_PORT, SECURED_PORT, render_template
+from logeion.cli.generate.secured import CERTS, issue_node_certificates, render_secured_files
+from logeion.cli.kit.terminal import print_out
 from logeion.console import tokens
 
 LOCAL_IMAGE = "logeion:local"
@@ -69,11 +69,11 @@ class Cluster:
         return SECURED_PORT if self.secure else KAFKA_PORT
 
     @property
-    def bootstrap(self) -> str:
+    def bootstrap_servers(self) -> str:
         return ",".join(f"{host}:{self.kafka_port}" for host in self.hosts[:3])
 
 
-def _matching(pattern: str, wanted: str) -> Callable[[click.Context, click.Parameter, str | None], str | None]:
+def _regex_validator(pattern: str, wanted: str) -> Callable[[click.Context, click.Parameter, str | None], str | None]:
     def check(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:
         if text is not None and not re.fullmatch(pattern, text, re.ASCII):
             raise click.BadParameter(f"{text!r}: use {wanted}")
@@ -86,15 +86,15 @@ def _matching(pattern: str, wanted: str) -> Callable[[click.Context, click.Param
 @layout.secure_option
 @click.option(
     "--image", default=LOCAL_IMAGE, show_default=True, help="The image that you have built from the Dockerfile.",
-    callback=_matching(_IMAGE, "an image's name, such as registry.example/logeion:1"),
+    callback=_regex_validator(_IMAGE, "an image's name, such as registry.example/logeion:1"),
 )  # fmt: skip
 @click.option(
     "--name", default="logeion", show_default=True, help="The name of the StatefulSet and of its service.",
-    callback=_matching(_NAME, "up to 52 lowercase letters, digits and inner hyphens, with a letter first"),
+    callback=_regex_validator(_NAME, "up to 52 lowercase letters, digits and inner hyphens, with a letter first"),
 )  # fmt: skip
 @click.option(
     "--namespace", default="default", show_default=True, help="The namespace, which is part of the nodes' host names.",
-    callback=_matching(_LABEL, "up to 63 lowercase letters, digits and inner hyphens"),
+    callback=_regex_validator(_LABEL, "up to 63 lowercase letters, digits and inner hyphens"),
 )  # fmt: skip
 @click.option(
     "--replicas", default=3, show_default=True, type=click.IntRange(1, 100),
@@ -102,15 +102,15 @@ def _matching(pattern: str, wanted: str) -> Callable[[click.Context, click.Param
 )  # fmt: skip
 @click.option(
     "--storage", default="10Gi", show_default=True, metavar="SIZE", help="The size of each node's volume.",
-    callback=_matching(_SIZE, "a size as Kubernetes writes it, such as 500Mi, 100Gi or 2Ti"),
+    callback=_regex_validator(_SIZE, "a size as Kubernetes writes it, such as 500Mi, 100Gi or 2Ti"),
 )  # fmt: skip
 @click.option(
     "--storage-class", help="The volumes' StorageClass, instead of the default one.",
-    callback=_matching(_DOTTED, "a name that `kubectl get storageclass` lists"),
+    callback=_regex_validator(_DOTTED, "a name that `kubectl get storageclass` lists"),
 )  # fmt: skip
 @click.option(
     "--cluster-domain", default="cluster.local", show_default=True, help="The DNS domain of the Kubernetes cluster.",
-    callback=_matching(rf"(?!(.*\.)?\d+$){_DOTTED}", "a lowercase DNS name without a final dot"),
+    callback=_regex_validator(rf"(?!(.*\.)?\d+$){_DOTTED}", "a lowercase DNS name without a final dot"),
 )  # fmt: skip
 @layout.out_option
 @layout.registry_option
@@ -125,61 +125,70 @@ def kubernetes(out: Path, **options: Any) -> None:
         raise click.UsageError("--replicas: two nodes stop when either fails; use 3 or more, or 1 for development")
     if len(cluster.hosts[-1]) > HOST_MAX:
         raise click.UsageError(f"the pods' host names exceed {HOST_MAX} characters: shorten --name or --namespace")
-    texts, mounted = _secured(cluster, out) if cluster.secure else _plain(cluster)
+    texts, mounted = _render_secured_files(cluster, out) if cluster.secure else _render_plaintext_files(cluster)
     if cluster.replicas == 1:
         texts["node.toml"] = texts["node.toml"].replace('"min.insync.replicas" = "2"', '"min.insync.replicas" = "1"')
     texts["cluster.secret"] = secrets.token_hex(32) + "\n"
     texts["client.properties"] += f"admin.token={texts['admin.token']}"
-    texts["logeion.yaml"] = _manifest(cluster)
-    texts["podmonitor.yaml"] = _pod_monitor(cluster)
-    texts["kustomization.yaml"] = template("kustomization.yaml", name=cluster.name, namespace=cluster.namespace)
+    texts["logeion.yaml"] = _render_manifest(cluster)
+    texts["podmonitor.yaml"] = _render_pod_monitor(cluster)
+    texts["kustomization.yaml"] = render_template("kustomization.yaml", name=cluster.name, namespace=cluster.namespace)
     texts["kustomization.yaml"] += "".join(f"      - {name}\n" for name in ("cluster.secret", *mounted))
-    layout.check_new(out, texts, "edit the files there and apply them again, or name another folder with --out")
+    layout.check_files_absent(
+        out, texts, "edit the files there and apply them again, or name another folder with --out"
+    )
     if cluster.secure:
         # All pods mount the same secret. Loopback is for `kubectl port-forward`.
         names = [f"*.{cluster.subdomain}", *cluster.service_names, *LOOPBACK]
-        certify(out, {1: names})
+        issue_node_certificates(out, {1: names})
         texts["kustomization.yaml"] += (
             f"  # For Prometheus.\n  - name: {cluster.name}-metrics\n    options: {{disableNameSuffixHash: true}}\n"
             f"    files: [{tokens.READ}, {CERTS}/ca.pem]\n"
             "\n# All pods share these certificates. To renew them, run this in the folder, and apply it:\n"
             f"# logeion generate certs --renew --node '{','.join(names)}'\n"
         )
-    layout.write(out, texts)
-    _say_next(cluster, out)
+    layout.write_new_files(out, texts)
+    _print_next_steps(cluster, out)
 
 
-def _plain(cluster: Cluster) -> tuple[dict[str, str], list[str]]:
+def _render_plaintext_files(cluster: Cluster) -> tuple[dict[str, str], list[str]]:
     """The texts of settings, token and profile, and the names of the files in the pods' secret."""
-    first = layout.settings("node.toml", cluster.hosts, cluster.registry_port, secret="cluster.secret")["node-1.toml"]
+    first = layout.render_node_settings("node.toml", cluster.hosts, cluster.registry_port, secret="cluster.secret")[
+        "node-1.toml"
+    ]
     http = '\n[http]\n# Probes come from outside the pod.\nbind = ["0.0.0.0"]\n'
     http += f'token_file = "admin.token"\nhosts = {json.dumps(cluster.service_names)}\n'
-    texts = {"node.toml": _for_all_pods(first) + http, "client.properties": f"bootstrap.servers={cluster.bootstrap}\n"}
+    texts = {
+        "node.toml": _settings_for_all_pods(first) + http,
+        "client.properties": f"bootstrap.servers={cluster.bootstrap_servers}\n",
+    }
     return texts | {"admin.token": secrets.token_hex(32) + "\n"}, ["admin.token", "client.properties"]
 
 
-def _secured(cluster: Cluster, out: Path) -> tuple[dict[str, str], list[str]]:
+def _render_secured_files(cluster: Cluster, out: Path) -> tuple[dict[str, str], list[str]]:
     """The same with ``--secure``. A mounted secret has no folders."""
-    of_hosts = secured_files(out, cluster.hosts, cluster.bootstrap, cluster.registry_port, installer=True)
+    of_hosts = render_secured_files(
+        out, cluster.hosts, cluster.bootstrap_servers, cluster.registry_port, installer=True
+    )
     texts = {name: text for name, text in of_hosts.items() if not name.startswith("node-")}
-    texts["node.toml"] = _for_all_pods(of_hosts["node-1.toml"]).replace(f'"{CERTS}/', '"')
+    texts["node.toml"] = _settings_for_all_pods(of_hosts["node-1.toml"]).replace(f'"{CERTS}/', '"')
     texts["client.properties"] = texts["client.properties"].replace(f"/{CERTS}/", "/")
     # No newline: the secret's value goes into an HTTP header.
-    texts[tokens.READ] = tokens.derived(texts[tokens.ADMIN].strip().encode(), tokens.READ)
+    texts[tokens.READ] = tokens.derive_token(texts[tokens.ADMIN].strip().encode(), tokens.READ)
     return texts, of_hosts["node-1.files"].split()
 
 
-def _for_all_pods(settings: str) -> str:
+def _settings_for_all_pods(settings: str) -> str:
     head = "# The settings of all pods. Each gets its id, its host name and node.workers from logeion.yaml.\n"
     return head + re.sub(r"(?m)^(#|id =|advertise =).*\n", "", settings)
 
 
-def _manifest(cluster: Cluster) -> str:
+def _render_manifest(cluster: Cluster) -> str:
     ports = {"kafka": cluster.kafka_port, "admin": ADMIN_PORT}
     if cluster.registry_port:
         ports["registry"] = cluster.registry_port
     of_pod = ports | {"cluster": CLUSTER_PORT}
-    text = template(
+    text = render_template(
         "kubernetes.yaml",
         **vars(cluster),
         labels=cluster.labels,
@@ -195,7 +204,7 @@ def _manifest(cluster: Cluster) -> str:
     return text + (f'        storageClassName: "{cluster.storage_class}"\n' if cluster.storage_class else "")
 
 
-def _pod_monitor(cluster: Cluster) -> str:
+def _render_pod_monitor(cluster: Cluster) -> str:
     lines = ["port: admin"]
     if cluster.secure:
         lines += (
@@ -209,21 +218,23 @@ def _pod_monitor(cluster: Cluster) -> str:
             f"    secret: {{name: {cluster.name}-metrics, key: ca.pem}}",
         )
     connection = textwrap.indent("\n".join(lines), " " * 6)
-    return template("podmonitor.yaml", **vars(cluster), labels=cluster.labels, connection=connection)
+    return render_template("podmonitor.yaml", **vars(cluster), labels=cluster.labels, connection=connection)
 
 
-def _say_next(cluster: Cluster, out: Path) -> None:
+def _print_next_steps(cluster: Cluster, out: Path) -> None:
     kubectl = f"kubectl -n {cluster.namespace}"
     where = "load it into each host" if cluster.image == LOCAL_IMAGE else "push it"
-    say(f"Build the image {cluster.image} from the clone's Dockerfile, and {where}. Then:")
+    print_out(f"Build the image {cluster.image} from the clone's Dockerfile, and {where}. Then:")
     if cluster.namespace != "default":
-        say(f"  kubectl create namespace {cluster.namespace}")
-    say(f"  kubectl apply -k {shlex.quote(str(out))}")
-    say(f"  {kubectl} rollout status statefulset/{cluster.name}")
-    say(f"  {kubectl} exec {cluster.name}-1 -- logeion cluster health")
-    say(f"Clients in Kubernetes connect to {cluster.subdomain}:{cluster.kafka_port}.")
+        print_out(f"  kubectl create namespace {cluster.namespace}")
+    print_out(f"  kubectl apply -k {shlex.quote(str(out))}")
+    print_out(f"  {kubectl} rollout status statefulset/{cluster.name}")
+    print_out(f"  {kubectl} exec {cluster.name}-1 -- logeion cluster health")
+    print_out(f"Clients in Kubernetes connect to {cluster.subdomain}:{cluster.kafka_port}.")
     if cluster.secure:
-        say(f"They trust {out / CERTS / 'ca.pem'}. The password of the user admin is in {out / 'admin.properties'}.")
+        print_out(
+            f"They trust {out / CERTS / 'ca.pem'}. The password of the user admin is in {out / 'admin.properties'}."
+        )
     else:
-        say("They need no password. Unless you trust all pods, generate with --secure.")
-    say("Keep the folder, and keep its secrets out of version control.")
+        print_out("They need no password. Unless you trust all pods, generate with --secure.")
+    print_out("Keep the folder, and keep its secrets out of version control.")

@@ -11,11 +11,11 @@ from string import Template
 
 import click
 
-from logeion.actors.settings.addresses import show_address
-from logeion.addresses import ip_of
-from logeion.cli.kit.common import CliError, F, file_errors
+from logeion.actors.settings.addresses import format_address
+from logeion.addresses import parse_ip
+from logeion.cli.kit.common import CliError, F, translate_file_errors
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.terminal import say
+from logeion.cli.kit.terminal import print_out
 
 KAFKA_PORT, SECURED_PORT, ADMIN_PORT, CLUSTER_PORT = 9092, 9093, 9644, 9645
 SECRETS = ("cluster.secret", ".env", "users", "admin.token", "read.token", "admin.properties", "client.properties")
@@ -41,24 +41,29 @@ def registry_option(command: F) -> F:
     return click.option("--registry-port", type=click.IntRange(1024, 65_000), help=what)(command)
 
 
-def template(name: str, /, **values: object) -> str:
+def render_template(name: str, /, **values: object) -> str:
     """The text of a template. Without ``values`` it stays as it is."""
     text = (files("logeion.cli") / "templates" / name).read_text(encoding="utf-8")
     return Template(text).substitute(values) if values else text
 
 
-def bound(host: str) -> str:
+def bind_address(host: str) -> str:
     """The address on which this host listens. A name is never bound: on many hosts it stands for loopback."""
-    return host if ip_of(host) else "0.0.0.0"
+    return host if parse_ip(host) else "0.0.0.0"
 
 
-def settings(name: str, hosts: Sequence[str], registry_port: int | None, **values: object) -> dict[str, str]:
+def render_node_settings(
+    name: str, hosts: Sequence[str], registry_port: int | None, **values: object
+) -> dict[str, str]:
     """Each node's settings, from the template ``name``."""
     registry = f"\n[registry]\nport = {registry_port}\n" if registry_port else ""
     voting = hosts[: 3 if len(hosts) < 5 else 5]
-    voters = json.dumps([f"{node}@{show_address(host, CLUSTER_PORT)}" for node, host in enumerate(voting, 1)])
+    voters = json.dumps([f"{node}@{format_address(host, CLUSTER_PORT)}" for node, host in enumerate(voting, 1)])
     return {
-        f"node-{node}.toml": template(name, node=node, host=host, bind=bound(host), voters=voters, **values) + registry
+        f"node-{node}.toml": render_template(
+            name, node=node, host=host, bind=bind_address(host), voters=voters, **values
+        )
+        + registry
         for node, host in enumerate(hosts, 1)
     }
 
@@ -68,12 +73,12 @@ def inventory_row(node: int, host: str) -> str:
     return f"node-{node} ansible_host={host} logeion_node={node}\n"
 
 
-def service(node: int, listed: str, ports: Sequence[str] = ()) -> str:
+def render_compose_service(node: int, listed: str, ports: Sequence[str] = ()) -> str:
     """A node's service in the Compose file. ``listed`` is its list of files. No ``ports``: the host's network."""
     network = f"ports: {json.dumps(ports)}" if ports else f"{HOST_NETWORK}\n    profiles: [node-{node}]"
     mounted = ["cluster.secret", *listed.split()] if listed else []
     mounts = (f"      - ./{name}:/etc/logeion/secrets/{name}:ro,z\n" for name in mounted)
-    return template("service.yaml", node=node, network=network) + "".join(mounts)
+    return render_template("service.yaml", node=node, network=network) + "".join(mounts)
 
 
 def check_registry_port(registry_port: int | None, secure: bool) -> None:
@@ -82,21 +87,21 @@ def check_registry_port(registry_port: int | None, secure: bool) -> None:
         raise click.UsageError(f"--registry-port: the nodes need {registry_port} for another port")
 
 
-def check_new(out: Path, names: Iterable[str], hint: str = _EXISTS) -> None:
+def check_files_absent(out: Path, names: Iterable[str], hint: str = _EXISTS) -> None:
     """Raises CliError if one of these files exists."""
     for name in names:
         if os.path.lexists(out / name):
             raise CliError(f"{out / name} exists", hint)
 
 
-def write(out: Path, texts: Mapping[str, str]) -> None:
+def write_new_files(out: Path, texts: Mapping[str, str]) -> None:
     """Writes new files. Only their owner can read the secrets."""
-    with file_errors(out):
-        check_new(out, texts)
+    with translate_file_errors(out):
+        check_files_absent(out, texts)
         out.mkdir(parents=True, exist_ok=True)
         for name, text in texts.items():
             (out / name).touch(0o600, exist_ok=False)
             (out / name).write_bytes(text.encode())
             # A container's user must read the settings, whatever the umask is.
             (out / name).chmod(0o600 if name in SECRETS else 0o755 if name.endswith(".sh") else 0o644)
-    say(f"wrote into {out}: {' '.join(texts)}")
+    print_out(f"wrote into {out}: {' '.join(texts)}")

@@ -207,10 +207,10 @@ def prometheus(nodes: tuple[str, ...], token_file: str, ca_file: str) -> None:
     for node in nodes:
         if not re.fullmatch(r"(https?://)?[^/\s,]+:\d{1,5}", node):
             raise click.UsageError(f"--scrape {node!r} is not HOST:PORT, such as 127.0.0.1:9644")
-    click.echo(configuration(nodes, token_file, ca_file) if nodes else rules())
+    click.echo(render_scrape_config(nodes, token_file, ca_file) if nodes else render_alert_rules())
 
 
-def rules() -> str:
+def render_alert_rules() -> str:
     """The rules as YAML. A string in JSON is also one in YAML."""
     lines = ["groups:", "  - name: logeion", "    rules:"]
     for severity, alerts in ALERTS.items():
@@ -225,7 +225,7 @@ def rules() -> str:
     return "\n".join(lines)
 
 
-def configuration(nodes: Sequence[str], token_file: str = "", ca_file: str = "") -> str:
+def render_scrape_config(nodes: Sequence[str], token_file: str = "", ca_file: str = "") -> str:
     """A whole prometheus.yml. The first node tells the cluster's metrics, which dashboards must get only once."""
     lines = ["global:", "  scrape_interval: 15s", f"rule_files: [{RULES_FILE}]", "scrape_configs:"]
     for job, path, targets in (("logeion", "/metrics", nodes), ("logeion-cluster", "/metrics/cluster", nodes[:1])):

@@ -21,7 +21,7 @@ def working_directory(given: Path | None) -> Path:
     return wanted.absolute()
 
 
-def through_links(path: str, directory: Path) -> str:
+def path_via_symlinks(path: str, directory: Path) -> str:
     """The same file by way of a link in ``directory``'s path, if it lies in the target of that link."""
     for link in (directory, *directory.parents):
         if link.is_symlink() and Path(path).is_relative_to(link.resolve()) and not Path(path).is_relative_to(link):
@@ -29,10 +29,10 @@ def through_links(path: str, directory: Path) -> str:
     return path
 
 
-def environment_in(directory: Path, environment: Mapping[str, str]) -> dict[str, str]:
+def environment_for_directory(directory: Path, environment: Mapping[str, str]) -> dict[str, str]:
     """The environment of a program in ``directory``. An activated virtual environment names a release, not the link."""
     searched = {
-        name: os.pathsep.join(through_links(path, directory) for path in environment[name].split(os.pathsep))
+        name: os.pathsep.join(path_via_symlinks(path, directory) for path in environment[name].split(os.pathsep))
         for name in SEARCHED
         if name in environment
     }

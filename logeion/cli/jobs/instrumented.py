@@ -15,7 +15,7 @@ FOLDER = "opentelemetry/instrumentation/auto_instrumentation"
 PASSED = "_LOGEION_PYTHONPATH"
 
 
-def programs_environment() -> dict[str, str]:
+def instance_environment() -> dict[str, str]:
     """The environment for the instances. An instrumented command first replaces itself by a plain one."""
     if (passed := os.environ.pop(PASSED, None)) is not None:
         return {**os.environ, "PYTHONPATH": passed}

@@ -12,22 +12,22 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from logeion.cli.jobs.run import checked_name
+from logeion.cli.jobs.run import validate_name
 from logeion.cli.kit.common import (
     NOT_FOUND,
     TIMEOUT,
     USAGE,
     CliError,
     connection_options,
-    count,
+    format_count,
     output_option,
     print_json,
     print_table,
     run_client,
 )
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import say
-from logeion.console.jobs import INSTANCES_MAX, Figures, Job, Pause, Restart, RunnerStatus, Scale, job_named
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_out
+from logeion.console.jobs import INSTANCES_MAX, Figures, Job, Pause, Restart, RunnerStatus, Scale, job_name_from_topic
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster
@@ -45,7 +45,7 @@ FIGURES: dict[str, Callable[[Figures], float | None]] = {
     "late": lambda figures: figures.late or None,
     "restoring": lambda figures: figures.restoring or None,
 }
-_name = click.argument("name", callback=checked_name)
+_name = click.argument("name", callback=validate_name)
 
 
 @click.group()
@@ -54,7 +54,7 @@ def program() -> None:
 
 
 @contextlib.asynccontextmanager
-async def _opened(cluster: Cluster, name: str) -> AsyncIterator[JobTopics]:
+async def _open_job_topics(cluster: Cluster, name: str) -> AsyncIterator[JobTopics]:
     from logeion.console.job_topics import JobTopics
     from logeion.errors import UnknownTopicOrPartitionError
 
@@ -62,12 +62,12 @@ async def _opened(cluster: Cluster, name: str) -> AsyncIterator[JobTopics]:
         async with contextlib.aclosing(JobTopics(cluster, name)) as topics:
             yield topics
     except UnknownTopicOrPartitionError as error:
-        hint = f"`{again('program ls')}` lists the programs"
+        hint = f"`{format_cli_command('program ls')}` lists the programs"
         raise CliError(f"there is no program {name}", hint, NOT_FOUND) from error
 
 
 @program.command()
-@click.argument("name", required=False, callback=checked_name)
+@click.argument("name", required=False, callback=validate_name)
 @output_option
 @connection_options
 def ls(name: str | None, output: str, bootstrap: str, timeout_s: float) -> None:
@@ -77,27 +77,27 @@ def ls(name: str | None, output: str, bootstrap: str, timeout_s: float) -> None:
     `program scale`.
     """
 
-    async def work(cluster: Cluster) -> list[Job]:
+    async def fetch_programs(cluster: Cluster) -> list[Job]:
         from logeion.client.admin.admin import Admin
         from logeion.errors import TopicAuthorizationFailedError
 
-        names = [name] if name else [job_named(topic.name) for topic in await Admin(cluster).topics()]
+        names = [name] if name else [job_name_from_topic(topic.name) for topic in await Admin(cluster).topics()]
         found = []
         for each in filter(None, names):
             # The list leaves out the programs that the user may describe, but not read.
             with contextlib.suppress(*([] if name else [TopicAuthorizationFailedError])):
-                async with _opened(cluster, each) as topics:
-                    found.append(await topics.job())
+                async with _open_job_topics(cluster, each) as topics:
+                    found.append(await topics.fetch_job_status())
         return found
 
-    jobs = run_client(bootstrap, timeout_s, work)
+    jobs = run_client(bootstrap, timeout_s, fetch_programs)
     if output == "json":
         print_json(msgspec.to_builtins(jobs[0] if name else jobs))
     elif name:
         rows = [row for runner in jobs[0].runners for row in _instance_rows(name, runner)]
         _print_rows(["instance", "state", "pid", "restarts", "last-error"], rows)
         if jobs[0].problem:
-            say(f"problem: {jobs[0].problem}")
+            print_out(f"problem: {jobs[0].problem}")
     else:
         rows = [(_job_row(found), found.figures) for found in jobs]
         _print_rows(["program", "state", "hosts", "running", "restarts", "problem"], rows)
@@ -133,7 +133,7 @@ def _instance_rows(name: str, runner: RunnerStatus) -> list[Row]:
     ]
 
 
-def _steer(
+def _run_with_live_runners(
     name: str,
     bootstrap: str,
     timeout_s: float,
@@ -141,20 +141,20 @@ def _steer(
 ) -> None:
     """Run ``work`` with the program's topics and the runners that are alive."""
 
-    async def opened(cluster: Cluster) -> None:
-        async with _opened(cluster, name) as topics:
-            await work(topics, [runner for runner in (await topics.job()).runners if runner.alive])
+    async def open_topics_and_run(cluster: Cluster) -> None:
+        async with _open_job_topics(cluster, name) as topics:
+            await work(topics, [runner for runner in (await topics.fetch_job_status()).runners if runner.alive])
 
-    run_client(bootstrap, timeout_s, opened)
+    run_client(bootstrap, timeout_s, open_topics_and_run)
 
 
-async def _until(
+async def _wait_for_runner_status(
     topics: JobTopics, runner: RunnerStatus, timeout_s: float | None, done: Callable[[RunnerStatus], bool]
 ) -> RunnerStatus:
     """The first report of this runner that says ``done``. Raises CliError."""
     began = time.monotonic()
     while True:
-        now = next((other for other in (await topics.job()).runners if other.key == runner.key), None)
+        now = next((other for other in (await topics.fetch_job_status()).runners if other.key == runner.key), None)
         if now is not None and done(now):
             return now
         if now is None or not now.alive:
@@ -167,7 +167,7 @@ async def _until(
         await asyncio.sleep(LOOK_S)
 
 
-def _some(name: str, runners: list[RunnerStatus]) -> list[RunnerStatus]:
+def _require_runners(name: str, runners: list[RunnerStatus]) -> list[RunnerStatus]:
     if not runners:
         raise CliError(f"no host runs the program {name}", f"start it with `logeion run --name {name} -- COMMAND`")
     return runners
@@ -180,42 +180,45 @@ def _some(name: str, runners: list[RunnerStatus]) -> list[RunnerStatus]:
 def restart(name: str, host: str | None, bootstrap: str, timeout_s: float) -> None:
     """Restart the instances one at a time, also those that have failed. Stops if a restarted instance crashes."""
 
-    async def on_host(topics: JobTopics, runner: RunnerStatus) -> None:
+    async def restart_on_host(topics: JobTopics, runner: RunnerStatus) -> None:
         number = runner.restart + 1
-        await topics.order(Restart(runner.host, runner.run, number))
-        await _until(topics, runner, timeout_s, lambda now: now.restart >= number)
+        await topics.publish_order(Restart(runner.host, runner.run, number))
+        await _wait_for_runner_status(topics, runner, timeout_s, lambda now: now.restart >= number)
         # The runner has its own limits for each instance.
-        after = await _until(topics, runner, None, lambda now: not now.restarting)
+        after = await _wait_for_runner_status(topics, runner, None, lambda now: not now.restarting)
         if after.restart_error:
             raise CliError(f"{runner.host}: {after.restart_error}", "fix the program, and restart again")
         if after.state != "running":
             raise CliError(f"the runner on {runner.host} was {after.state} during the restart")
-        say(f"restarted {count(after.wanted, 'instance')} on {runner.host}")
+        print_out(f"restarted {format_count(after.wanted, 'instance')} on {runner.host}")
 
-    async def work(topics: JobTopics, runners: list[RunnerStatus]) -> None:
+    async def restart_runners(topics: JobTopics, runners: list[RunnerStatus]) -> None:
         if any(runner.state == "paused" for runner in runners):
-            raise CliError(f"the program {name} is paused", f"`{again(f'program resume {name}')}` starts its instances")
-        if not (chosen := [runner for runner in _some(name, runners) if host in (None, runner.host)]):
+            raise CliError(
+                f"the program {name} is paused",
+                f"`{format_cli_command(f'program resume {name}')}` starts its instances",
+            )
+        if not (chosen := [runner for runner in _require_runners(name, runners) if host in (None, runner.host)]):
             hint = f"its hosts are {', '.join(runner.host for runner in runners)}"
             raise CliError(f"the host {host} does not run the program {name}", hint, NOT_FOUND)
         for runner in chosen:
-            await on_host(topics, runner)
+            await restart_on_host(topics, runner)
 
-    _steer(name, bootstrap, timeout_s, work)
+    _run_with_live_runners(name, bootstrap, timeout_s, restart_runners)
 
 
-def _pause(name: str, paused: bool, bootstrap: str, timeout_s: float) -> None:
-    def done(now: RunnerStatus) -> bool:
+def _set_paused(name: str, paused: bool, bootstrap: str, timeout_s: float) -> None:
+    def has_reached_state(now: RunnerStatus) -> bool:
         busy = any(instance.state in ("waiting", "starting", "running", "stopping") for instance in now.instances)
         return now.state == "paused" and not busy if paused else now.state == "running"
 
-    async def work(topics: JobTopics, runners: list[RunnerStatus]) -> None:
-        await topics.order(Pause(paused))
+    async def send_and_wait(topics: JobTopics, runners: list[RunnerStatus]) -> None:
+        await topics.publish_order(Pause(paused))
         for runner in runners:
-            await _until(topics, runner, timeout_s, done)
-        say(f"{'paused' if paused else 'resumed'} {name} on {count(len(runners), 'host')}")
+            await _wait_for_runner_status(topics, runner, timeout_s, has_reached_state)
+        print_out(f"{'paused' if paused else 'resumed'} {name} on {format_count(len(runners), 'host')}")
 
-    _steer(name, bootstrap, timeout_s, work)
+    _run_with_live_runners(name, bootstrap, timeout_s, send_and_wait)
 
 
 @program.command()
@@ -223,7 +226,7 @@ def _pause(name: str, paused: bool, bootstrap: str, timeout_s: float) -> None:
 @connection_options
 def pause(name: str, bootstrap: str, timeout_s: float) -> None:
     """Stop all instances until `program resume`. A runner that starts meanwhile is paused too."""
-    _pause(name, True, bootstrap, timeout_s)
+    _set_paused(name, True, bootstrap, timeout_s)
 
 
 @program.command()
@@ -231,7 +234,7 @@ def pause(name: str, bootstrap: str, timeout_s: float) -> None:
 @connection_options
 def resume(name: str, bootstrap: str, timeout_s: float) -> None:
     """Start the instances of a paused program."""
-    _pause(name, False, bootstrap, timeout_s)
+    _set_paused(name, False, bootstrap, timeout_s)
 
 
 @program.command()
@@ -241,14 +244,18 @@ def resume(name: str, bootstrap: str, timeout_s: float) -> None:
 def scale(name: str, instances: int, bootstrap: str, timeout_s: float) -> None:
     """Set the number of INSTANCES on each host. This holds until `logeion run` is started with another -n."""
 
-    async def work(topics: JobTopics, runners: list[RunnerStatus]) -> None:
-        for runner in _some(name, runners):
+    async def scale_runners(topics: JobTopics, runners: list[RunnerStatus]) -> None:
+        for runner in _require_runners(name, runners):
             if instances > runner.most:
-                message = f"the runner on {runner.host} allows at most {count(runner.most, 'instance')}"
+                message = f"the runner on {runner.host} allows at most {format_count(runner.most, 'instance')}"
                 raise CliError(message, f"start `logeion run` with --max-instances {instances}", USAGE)
-        await topics.order(Scale(instances, sorted({runner.given for runner in runners})))
+        await topics.publish_order(Scale(instances, sorted({runner.given for runner in runners})))
         for runner in runners:
-            await _until(topics, runner, timeout_s, lambda now: now.wanted == len(now.instances) == instances)
-        say(f"scaled {name} to {count(instances, 'instance')} on each of {count(len(runners), 'host')}")
+            await _wait_for_runner_status(
+                topics, runner, timeout_s, lambda now: now.wanted == len(now.instances) == instances
+            )
+        print_out(
+            f"scaled {name} to {format_count(instances, 'instance')} on each of {format_count(len(runners), 'host')}"
+        )
 
-    _steer(name, bootstrap, timeout_s, work)
+    _run_with_live_runners(name, bootstrap, timeout_s, scale_runners)

@@ -13,10 +13,10 @@ from typing import Any
 
 import click
 
-from logeion.cli.jobs.directory import environment_in, through_links, working_directory
-from logeion.cli.jobs.instrumented import programs_environment
-from logeion.cli.kit.common import CliError, F, check_system, connection_options, new_cluster
-from logeion.cli.kit.paths import UserPath, user_path
+from logeion.cli.jobs.directory import environment_for_directory, path_via_symlinks, working_directory
+from logeion.cli.jobs.instrumented import instance_environment
+from logeion.cli.kit.common import CliError, F, check_platform_supported, connection_options, new_cluster
+from logeion.cli.kit.paths import UserPath, expand_user_path
 from logeion.cli.kit.units import Duration, Size
 from logeion.console.jobs import INSTANCES_MAX, NAME
 
@@ -25,7 +25,7 @@ DAY_S = 86_400.0
 SETTINGS = {"allow_interspersed_args": False}
 
 
-def checked_name(context: click.Context, parameter: click.Parameter, name: str | None) -> str | None:
+def validate_name(context: click.Context, parameter: click.Parameter, name: str | None) -> str | None:
     """The name of a program or a host."""
     if name is not None and not NAME.fullmatch(name):
         raise click.BadParameter(f"{name!r}: write up to 100 letters, digits, '_' and '-', without dots")
@@ -36,7 +36,7 @@ def run_options(command: F) -> F:
     """The options of ``logeion run``, which ``generate systemd run`` takes too."""
     instances = click.IntRange(1, INSTANCES_MAX)
     options: list[Callable[[F], F]] = [
-        click.option("--name", required=True, callback=checked_name, help="The program's name on all its hosts."),
+        click.option("--name", required=True, callback=validate_name, help="The program's name on all its hosts."),
         click.option(
             "-n", "--instances", type=instances, default=1, show_default=True, help="How many run on this host."
         ),
@@ -62,7 +62,7 @@ def run_options(command: F) -> F:
             "--chdir", type=UserPath(exists=True, file_okay=False, path_type=Path),
             help="The instances' working directory. Each start follows its links anew.  [default: this directory]",
         ),
-        click.option("--host", callback=checked_name, help="This host's name in ids.  [default: its host name]"),
+        click.option("--host", callback=validate_name, help="This host's name in ids.  [default: its host name]"),
         click.option(
             "--state-dir", type=UserPath(file_okay=False, path_type=Path),
             help="Where the instances have their folders.  [default: ~/.local/state/logeion]",
@@ -78,7 +78,7 @@ def run_options(command: F) -> F:
     return command
 
 
-def most_of(options: dict[str, Any]) -> int:
+def instance_limit(options: dict[str, Any]) -> int:
     """The limit of ``program scale``. Raises a usage error."""
     most: int = options["max_instances"] or options["instances"]
     if most < options["instances"]:
@@ -86,11 +86,11 @@ def most_of(options: dict[str, Any]) -> int:
     return most
 
 
-def program_of(command: tuple[str, ...], directory: Path) -> str:
+def resolve_executable(command: tuple[str, ...], directory: Path) -> str:
     """The absolute path of the program, for a command that is run in ``directory``. Raises a usage error."""
     if (found := shutil.which(str(directory / command[0]) if os.sep in command[0] else command[0])) is None:
         raise click.UsageError(f"{command[0]!r} is no program that can be run; for a script write: -- python SCRIPT")
-    return through_links(str(Path(found).absolute()), directory)
+    return path_via_symlinks(str(Path(found).absolute()), directory)
 
 
 @click.command(context_settings=SETTINGS)
@@ -101,12 +101,12 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
     An instance that crashes or hangs is started again, and its group does not wait for a timeout. An instance that
     exits with 0 has finished. Run the same command on more hosts, and control them all with `logeion program`.
     """
-    check_system()
+    check_platform_supported()
     directory = working_directory(options["chdir"])
     # Taken before the imports below, which add variables of their own.
-    environment = environment_in(directory, programs_environment())
-    most = most_of(options)
-    program_of(command, directory)
+    environment = environment_for_directory(directory, instance_environment())
+    most = instance_limit(options)
+    resolve_executable(command, directory)
 
     from logeion.actors.tree.claim import StartError
     from logeion.client.net.cluster import Cluster
@@ -121,12 +121,12 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
     host = options["host"] or "-".join(NAME.findall(socket.gethostname()))[:100] or "host"
-    home = options["state_dir"] or user_path(os.environ.get("XDG_STATE_HOME") or "~/.local/state") / "logeion"
+    home = options["state_dir"] or expand_user_path(os.environ.get("XDG_STATE_HOME") or "~/.local/state") / "logeion"
     plan = Plan(
         name=name,
         host=host,
         run=secrets.token_hex(8),
-        command=(through_links(command[0], directory), *command[1:]),
+        command=(path_via_symlinks(command[0], directory), *command[1:]),
         directory=directory,
         stops_group=options["stop_target"] == "group",
         environment=environment,

@@ -53,9 +53,9 @@ class AdminNode:
         self._timeout_s = timeout_s
         self._broker_host = broker_host
         self._data_dir = data_dir
-        self._profile = profiles.current()
+        self._profile = profiles.current_profile()
 
-    def json(self, path: str, body: object = None) -> Any:
+    def request_json(self, path: str, body: object = None) -> Any:
         """The decoded answer of ``request``. Raises CliError."""
         try:
             return json.loads(self.request(path, body))
@@ -66,8 +66,8 @@ class AdminNode:
         """GET this path, or POST ``body`` as JSON. Raises CliError unless the status is 200."""
         import ssl
 
-        token = self._token()
-        if self._broker_host and is_loopback(self._host) and not _is_here(self._broker_host):
+        token = self._find_admin_token()
+        if self._broker_host and is_loopback(self._host) and not _is_local_host(self._broker_host):
             # Another cluster may listen at this port of our own host.
             message = f"node {self.node} at {self._broker_host} has its admin HTTP at {self.url}"
             raise CliError(message, _ON_LOOPBACK, NO_CONNECTION)
@@ -84,18 +84,20 @@ class AdminNode:
             hint = "check that the node runs, and that its setting http.bind lets this host connect"
             raise CliError(f"no answer from the admin HTTP at {self.url}: {cause}", hint, code) from cause
         if answer.status != 200:
-            raise _refusal(f"{self.url}{path} answered {answer.status} {answer.reason}", answer.status, answer.body)
+            raise _error_from_response(
+                f"{self.url}{path} answered {answer.status} {answer.reason}", answer.status, answer.body
+            )
         return answer.body
 
-    def _token(self) -> str:
+    def _find_admin_token(self) -> str:
         given = (os.environ.get(tokens.ENVIRONMENT) or self._profile.admin_token).strip()
-        token = given or (self._data_dir and tokens.find(self._data_dir, self._host, self._port))
+        token = given or (self._data_dir and tokens.find_token(self._data_dir, self._host, self._port))
         if not (token.isascii() and token.isprintable()):
             raise CliError("the admin token has characters that no token has", _NO_TOKEN, USAGE)
         return token
 
 
-def _refusal(message: str, status: int, body: bytes) -> CliError:
+def _error_from_response(message: str, status: int, body: bytes) -> CliError:
     hint = ""
     with contextlib.suppress(ValueError, KeyError, TypeError):
         said = json.loads(body)
@@ -103,7 +105,7 @@ def _refusal(message: str, status: int, body: bytes) -> CliError:
     return CliError(message, _NO_TOKEN if status == 401 else hint, _EXIT_CODES.get(status, FAILED))
 
 
-def _is_here(host: str) -> bool:
+def _is_local_host(host: str) -> bool:
     """Whether this is a name or an address of our own host."""
     import socket
 
@@ -119,7 +121,7 @@ def find_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> 
     After the first broker has answered, the others have ``patience_s``.
     """
 
-    async def ask(admin: Admin, node: int, host: str) -> AdminNode:
+    async def fetch_admin_endpoint(admin: Admin, node: int, host: str) -> AdminNode:
         settings = {
             config.name: config.value or "" for config in await admin.broker_configs(node, [ADMIN_LISTENER, DATA_DIR])
         }
@@ -132,7 +134,7 @@ def find_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> 
             settings[ADMIN_LISTENER], timeout_s, node=node, broker_host=host, data_dir=settings.get(DATA_DIR, "")
         )
 
-    async def work(cluster: Cluster) -> list[AdminNode]:
+    async def query_all_brokers(cluster: Cluster) -> list[AdminNode]:
         import asyncio
 
         from logeion.client.admin.admin import Admin
@@ -143,7 +145,7 @@ def find_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> 
         brokers = (await admin.cluster()).brokers
         if not brokers:
             raise CliError(f"the cluster at {bootstrap} lists no broker", "start most of its nodes", NO_CONNECTION)
-        tasks = [asyncio.create_task(ask(admin, node, brokers[node].host)) for node in sorted(brokers)]
+        tasks = [asyncio.create_task(fetch_admin_endpoint(admin, node, brokers[node].host)) for node in sorted(brokers)]
         for answer in asyncio.as_completed(tasks):
             # A dead broker refuses the connection sooner than a live one answers.
             with contextlib.suppress(LogeionError, CliError):
@@ -156,4 +158,4 @@ def find_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> 
         # A broker's refusal says more than a failed connection.
         return found or [min(done, key=lambda task: isinstance(task.exception(), ClientError)).result()]
 
-    return run_client(bootstrap, timeout_s, work)
+    return run_client(bootstrap, timeout_s, query_all_brokers)

@@ -14,10 +14,19 @@ import click
 from click.core import ParameterSource
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.hints import again, hint_for, hint_for_no_connection
-from logeion.cli.kit.terminal import in_line, leave, note, on_terminal, person_at_stdin, say, say_json, writing
+from logeion.cli.kit.hints import format_cli_command, hint_for, hint_for_no_connection
+from logeion.cli.kit.terminal import (
+    escape_to_single_line,
+    exit_discarding_stdout,
+    guard_stdout,
+    print_err,
+    print_json_text,
+    print_out,
+    stdin_is_terminal,
+    stdout_is_terminal,
+)
 from logeion.profile_files import MISTAKEN_VARIABLES
-from logeion.spelling import table
+from logeion.spelling import parse_key_value_pairs
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
@@ -43,13 +52,13 @@ class CliError(click.ClickException):
 
     def show(self, file: Any = None) -> None:
         """Writes both lines to stderr."""
-        note(f"error: {' '.join(self.message.split())}")
+        print_err(f"error: {' '.join(self.message.split())}")
         if self.hint:
-            note(f"try: {' '.join(self.hint.split())}")
+            print_err(f"try: {' '.join(self.hint.split())}")
 
 
 @contextlib.contextmanager
-def file_errors(path: os.PathLike[str]) -> Iterator[None]:
+def translate_file_errors(path: os.PathLike[str]) -> Iterator[None]:
     """Turns an OSError into a CliError that names the error's file, or else ``path``."""
     try:
         yield
@@ -61,7 +70,7 @@ def file_errors(path: os.PathLike[str]) -> Iterator[None]:
         ) from error
 
 
-def check_system() -> None:
+def check_platform_supported() -> None:
     """Raises CliError on a system that cannot run the broker."""
     if not hasattr(os, "fork"):
         raise CliError(
@@ -79,11 +88,11 @@ def load_build() -> None:
     except builds.BuildError as error:
         from logeion.builds import support
 
-        alternative = "" if support.obstacle() else ", or run: logeion compile"
+        alternative = "" if support.why_cannot_compile() else ", or run: logeion compile"
         raise CliError(str(error), f"unset {builds.VARIABLE}{alternative}") from None
 
 
-def _addresses(context: click.Context, option: click.Parameter, text: str) -> str:
+def _resolve_bootstrap_option(context: click.Context, option: click.Parameter, text: str) -> str:
     """The value of ``-b``, separated by commas.
 
     White space separates addresses too, for ``-b "$(cat FILE)"``: the ready file of ``up`` has one address a line.
@@ -91,9 +100,9 @@ def _addresses(context: click.Context, option: click.Parameter, text: str) -> st
     """
     source = context.get_parameter_source("bootstrap")
     if not context.resilient_parsing:
-        profiles.fall_back(context, "" if source is ParameterSource.DEFAULT else text)
+        profiles.fall_back_to_active(context, "" if source is ParameterSource.DEFAULT else text)
     if not context.resilient_parsing and source is not ParameterSource.COMMANDLINE:
-        profile = profiles.current()
+        profile = profiles.current_profile()
         profile.check_address()
         if (profile.remembered or not profile.bootstrap) and source is ParameterSource.DEFAULT:
             for name in filter(os.environ.get, MISTAKEN_VARIABLES):
@@ -103,10 +112,10 @@ def _addresses(context: click.Context, option: click.Parameter, text: str) -> st
 
 
 def profile_option(command: F) -> F:
-    """--profile; see ``profiles.current``."""
+    """--profile; see ``profiles.current_profile``."""
     return click.option(
         "--profile", "--command-config", metavar="NAME|FILE", is_eager=True, expose_value=False,
-        callback=profiles.choose,
+        callback=profiles.on_profile_option,
         help="Address and credentials: a profile, or a client.properties file.  [env var: LOGEION_PROFILE]",
     )(command)  # fmt: skip
 
@@ -120,7 +129,7 @@ def connection_options(command: F) -> F:
     )(command)  # fmt: skip
     return click.option(
         "-b", "--bootstrap", default="localhost:9092", show_default=True, metavar="HOST:PORT,…",
-        envvar="LOGEION_BOOTSTRAP", callback=_addresses, help="Brokers to ask first.", show_envvar=True,
+        envvar="LOGEION_BOOTSTRAP", callback=_resolve_bootstrap_option, help="Brokers to ask first.", show_envvar=True,
     )(command)  # fmt: skip
 
 
@@ -141,15 +150,19 @@ def yes_option(command: F) -> F:
     return click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")(command)
 
 
-def name_cluster() -> None:
+def print_target_cluster() -> None:
     """Says which cluster the command is about to change, if a profile has chosen it. A command says so once."""
     context = click.get_current_context(silent=True)
     if context is None or "bootstrap" not in context.params or context.meta.get(NAMED):
         return
     context.meta[NAMED] = True
-    profile, addresses = profiles.current(), context.params["bootstrap"]
+    profile, addresses = profiles.current_profile(), context.params["bootstrap"]
     if profile.source:
-        note(f"cluster: {profile.source} at {addresses}" if profile.names_all(addresses) else f"cluster: {addresses}")
+        print_err(
+            f"cluster: {profile.source} at {addresses}"
+            if profile.covers_addresses(addresses)
+            else f"cluster: {addresses}"
+        )
 
 
 def confirm(question: str, yes: bool, *, unattended: bool) -> None:
@@ -157,17 +170,17 @@ def confirm(question: str, yes: bool, *, unattended: bool) -> None:
 
     If stdin is not a terminal, ``unattended`` continues without asking; otherwise the answer is read from stdin.
     """
-    name_cluster()
-    if yes or (unattended and not person_at_stdin()):
+    print_target_cluster()
+    if yes or (unattended and not stdin_is_terminal()):
         return
     try:
         agreed = sys.stdin is not None and click.confirm(question, err=True)
     except click.Abort:
-        if person_at_stdin():
+        if stdin_is_terminal():
             raise
         agreed = False
     if not agreed:
-        if person_at_stdin():
+        if stdin_is_terminal():
             raise click.Abort
         raise click.UsageError(f"{question} This needs a confirmation: add --yes")
 
@@ -176,7 +189,7 @@ def new_cluster(bootstrap: str, timeout_s: float) -> Cluster:
     """A Cluster with the credentials of the command's profile, not connected yet. Raises ConfigError."""
     from logeion.client.net.cluster import Cluster
 
-    profile = profiles.current()
+    profile = profiles.current_profile()
     return Cluster(
         bootstrap,
         client_id=profile.values.get("client.id", "logeion-cli"),
@@ -191,7 +204,7 @@ def run_client(
     bootstrap: str, timeout_s: float, work: Callable[[Cluster], Coroutine[Any, Any, T]], *, connect: bool = True
 ) -> T:
     """Runs ``work`` with a Cluster, connected unless told otherwise. Turns the client's errors into CliErrors."""
-    check_text()
+    check_arguments_utf8()
     import asyncio
 
     from logeion.errors import LogeionError
@@ -218,7 +231,7 @@ def run_admin(bootstrap: str, timeout_s: float, work: Callable[[Admin], Coroutin
     return run_client(bootstrap, timeout_s, lambda cluster: work(Admin(cluster)))
 
 
-def check_text() -> None:
+def check_arguments_utf8() -> None:
     """Raises a usage error for an argument that is not valid UTF-8, the encoding of all names in the protocol."""
     context = click.get_current_context(silent=True)
     for value in context.params.values() if context is not None else ():
@@ -243,7 +256,7 @@ def delete_each(
     ``part`` stands before each printed name, if only a part is deleted.
     """
 
-    async def work(cluster: Cluster) -> dict[str, CliError | None]:
+    async def delete_all(cluster: Cluster) -> dict[str, CliError | None]:
         from logeion.errors import KafkaError
 
         results: dict[str, CliError | None] = {}
@@ -256,16 +269,16 @@ def delete_each(
             except CliError as error:
                 results[name] = error
             if output != "json" and results[name] is None:
-                say(f"deleted {part}{name}")
+                print_out(f"deleted {part}{name}")
         return results
 
-    results = run_client(bootstrap, timeout_s, work)
+    results = run_client(bootstrap, timeout_s, delete_all)
     if output == "json":
         print_json([{"name": name, "error": error and error.message} for name, error in results.items()])
-    raise_each([error for error in results.values() if error is not None])
+    show_errors_raise_last([error for error in results.values() if error is not None])
 
 
-def raise_each(failed: Sequence[CliError]) -> None:
+def show_errors_raise_last(failed: Sequence[CliError]) -> None:
     """Shows these errors, and raises the last one."""
     for error in failed[:-1]:
         error.show()
@@ -275,7 +288,7 @@ def raise_each(failed: Sequence[CliError]) -> None:
 
 def as_cli_error(error: Exception) -> CliError:
     """The CliError, with message, hint and exit code, for an error of the client."""
-    from logeion.cli.kit.refusals import name_command_permission
+    from logeion.cli.kit.refusals import add_command_permission
     from logeion.client.errors import ClientError, ConnectError, ConnectionLostError, DeadlineError, RegistryError, said
     from logeion.client.permissions import get_permission
     from logeion.errors import KafkaError
@@ -289,7 +302,7 @@ def as_cli_error(error: Exception) -> CliError:
             hint = hint_for_no_connection(hint)
         elif isinstance(error, DeadlineError):
             code = TIMEOUT
-            hint = f"`{again('cluster health')}` says whether all is well; --timeout SECONDS waits longer"
+            hint = f"`{format_cli_command('cluster health')}` says whether all is well; --timeout SECONDS waits longer"
         elif isinstance(error, RegistryError):
             code, hint = _OF_REGISTRY.get(error.status if error.code or error.status != 404 else -1, (code, hint))
             if isinstance(error.__cause__, OSError):
@@ -302,9 +315,9 @@ def as_cli_error(error: Exception) -> CliError:
         elif error.name == "REQUEST_TIMED_OUT":
             code = TIMEOUT
         elif error.name.endswith("AUTHORIZATION_FAILED") or error.name == "SASL_AUTHENTICATION_FAILED":
-            code, error = NOT_AUTHORISED, name_command_permission(error)
+            code, error = NOT_AUTHORISED, add_command_permission(error)
     if permission := get_permission(error):
-        hint = f"ask an administrator for `{permission.format_command()}`"
+        hint = f"ask an administrator for `{permission.format_grant_command()}`"
     return CliError(said(error), hint, code)
 
 
@@ -330,15 +343,15 @@ def print_json(value: object) -> None:
     """Prints one indented JSON document and a newline."""
     # If stdout cannot hold UTF-8, all other characters than ASCII are written as JSON escapes.
     encoding = getattr(sys.stdout, "encoding", None) or "utf-8"
-    say_json(json.dumps(value, indent=2, ensure_ascii=encoding.lower() not in ("utf-8", "utf8")))
+    print_json_text(json.dumps(value, indent=2, ensure_ascii=encoding.lower() not in ("utf-8", "utf8")))
 
 
 def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Prints a table: by rich on a terminal, otherwise as aligned plain text with one line for each row, for grep."""
     texts = [["-" if cell is None else str(cell) for cell in row] for row in rows]
-    with writing():
-        if on_terminal():
-            _rich_table(columns, [[in_line(cell) for cell in row] for row in texts])
+    with guard_stdout():
+        if stdout_is_terminal():
+            _print_rich_table(columns, [[escape_to_single_line(cell) for cell in row] for row in texts])
             return
         lines = [[column.upper() for column in columns], *texts]
         widths = [max(len(line[number]) for line in lines) for number in range(len(columns))]
@@ -346,7 +359,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Non
             click.echo("  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip())
 
 
-def _rich_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+def _print_rich_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     from rich.console import Console
     from rich.table import Table
 
@@ -359,12 +372,12 @@ def _rich_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     Console(no_color="NO_COLOR" in os.environ or None, highlight=False, markup=False).print(table)
 
 
-def count(number: int, noun: str) -> str:
+def format_count(number: int, noun: str) -> str:
     """``1 record``, ``2 records``."""
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
 
 
-def size_text(size: int | None) -> str | None:
+def format_size(size: int | None) -> str | None:
     """``312 B``, ``1.5 kB``, ``20.0 GB``; None for an unknown size."""
     if size is None:
         return None
@@ -372,7 +385,7 @@ def size_text(size: int | None) -> str | None:
     return f"{size / 1000**power:.1f} {' kMGT'[power]}B" if power else f"{size} B"
 
 
-def milliseconds(text: str, warn_below: float = 1 << 63) -> int:
+def parse_timestamp_ms(text: str, warn_below: float = 1 << 63) -> int:
     """Milliseconds since 1970, from a number or a time in ISO form, such as 20261101. Raises ValueError.
 
     A time without a zone is local time. Times before 1970 become 0, because negative timestamps have special meanings
@@ -380,13 +393,13 @@ def milliseconds(text: str, warn_below: float = 1 << 63) -> int:
     """
     from datetime import datetime
 
-    from logeion.client.frames.times import doubt_about
+    from logeion.client.frames.times import format_time_unit_warning
 
     is_date = re.fullmatch(r"(19|20)\d\d(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])", text)
     if text.removeprefix("-").isdecimal() and not is_date:
         found = int(text)
-        if found < warn_below and (doubt := doubt_about(found)):
-            note(f"warning: {doubt}; a time such as 2026-11-01T12:30 needs no unit")
+        if found < warn_below and (doubt := format_time_unit_warning(found)):
+            print_err(f"warning: {doubt}; a time such as 2026-11-01T12:30 needs no unit")
     else:
         when = datetime.fromisoformat(text)
         found = int(when.timestamp() * 1000) if when.year >= 1970 else 0
@@ -395,7 +408,7 @@ def milliseconds(text: str, warn_below: float = 1 << 63) -> int:
     return max(0, found)
 
 
-def key_values(pairs: Iterable[str], option: str) -> dict[str, str]:
+def parse_key_values(pairs: Iterable[str], option: str) -> dict[str, str]:
     """``key=value`` arguments as a dictionary. Raises a usage error that names the option."""
     found = {}
     for pair in pairs:
@@ -406,17 +419,17 @@ def key_values(pairs: Iterable[str], option: str) -> dict[str, str]:
     return found
 
 
-def setting_values(lists: Iterable[str], option: str) -> dict[str, str]:
-    """Like ``key_values``, but each argument may have several pairs, as for kafka-configs."""
+def parse_setting_lists(lists: Iterable[str], option: str) -> dict[str, str]:
+    """Like ``parse_key_values``, but each argument may have several pairs, as for kafka-configs."""
     found: dict[str, str] = {}
     for text in lists:
         try:
-            found |= table(text)
+            found |= parse_key_value_pairs(text)
         except ValueError as error:
             raise click.UsageError(f"{option} {text!r}: {error}") from None
     return found
 
 
-def end_quietly() -> None:
+def exit_on_broken_pipe() -> None:
     """Exits with 0 after the reader of stdout has gone, without an error message about the output that is left."""
-    leave(OK)
+    exit_discarding_stdout(OK)

@@ -146,7 +146,7 @@ demo --kill node
 """
 
 
-def shown(title: str, lines: list[str]) -> str:
+def format_examples(title: str, lines: list[str]) -> str:
     """A paragraph that click does not wrap, with the comments in one column."""
     parts = [line.partition("  # ") for line in lines]
     width = max((len(command) for command, _, comment in parts if comment), default=0)
@@ -158,7 +158,7 @@ def add_examples(command: click.Command, path: str) -> None:
     """Gives the command and its subcommands their examples. A command with an epilog of its own keeps that."""
     lines = [line for line in EXAMPLES.splitlines() if f"{line} ".startswith(f"{path} ")]
     if lines and not command.epilog:
-        command.epilog = shown("Examples", lines)
+        command.epilog = format_examples("Examples", lines)
     if isinstance(command, click.Group):
         for name, subcommand in command.commands.items():
             add_examples(subcommand, f"{path} {name}")

@@ -7,14 +7,14 @@ from collections.abc import Sequence
 
 from rich.text import Text
 
-from logeion.cli.kit.screen import cell
-from logeion.cli.kit.terminal import in_line
+from logeion.cli.kit.screen import text_cell
+from logeion.cli.kit.terminal import escape_to_single_line
 from logeion.console.attention import Finding, format_command
 
 WIDTH_MIN = 20
 
 
-def attention_lines(
+def format_findings(
     findings: Sequence[Finding], total: int, options: Sequence[str], width: int, height: int
 ) -> list[Text]:
     """The first of ``total`` findings, in about ``height`` lines. Details are left out before whole findings are."""
@@ -31,10 +31,12 @@ def attention_lines(
 
 
 def _format_finding(finding: Finding, options: Sequence[str], width: int, *, brief: bool) -> list[Text]:
-    lines = [cell(f"! {finding.title}", "bold red" if finding.level == "error" else "bold yellow")]
+    lines = [text_cell(f"! {finding.title}", "bold red" if finding.level == "error" else "bold yellow")]
     if not brief:
-        wrapped = textwrap.wrap(in_line(finding.detail), max(WIDTH_MIN, width - 2), break_on_hyphens=False)
+        wrapped = textwrap.wrap(
+            escape_to_single_line(finding.detail), max(WIDTH_MIN, width - 2), break_on_hyphens=False
+        )
         lines += (Text(f"  {line}") for line in wrapped)
     if finding.command:
-        lines.append(Text.assemble(("  next: ", "dim"), cell(format_command(finding.command, options), "cyan")))
+        lines.append(Text.assemble(("  next: ", "dim"), text_cell(format_command(finding.command, options), "cyan")))
     return lines

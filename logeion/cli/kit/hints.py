@@ -45,10 +45,10 @@ HINTS: dict[str, str | tuple[str, str]] = {
 def hint_for(name: str, otherwise: str) -> str:
     """The hint for the error of this name, or else ``otherwise``, the error's own hint."""
     found = HINTS.get(name, otherwise)
-    return found if isinstance(found, str) else f"`{again(found[0])}` {found[1]}"
+    return found if isinstance(found, str) else f"`{format_cli_command(found[0])}` {found[1]}"
 
 
-def again(command: str) -> str:
+def format_cli_command(command: str) -> str:
     """``logeion COMMAND`` for the same brokers: with -b and --profile if the user gave them."""
     return shlex.join(["logeion", *command.split(), *cluster_options()])
 
@@ -56,9 +56,9 @@ def again(command: str) -> str:
 def cluster_options() -> list[str]:
     """The options by which the user has chosen the cluster."""
     words = []
-    if _bootstrap_from(ParameterSource.COMMANDLINE):
+    if _is_bootstrap_from(ParameterSource.COMMANDLINE):
         words += ["-b", click.get_current_context().params["bootstrap"]]
-    if source := profiles.current().source:
+    if source := profiles.current_profile().source:
         words += ["--profile", source]
     return words
 
@@ -67,19 +67,19 @@ def hint_for_no_connection(otherwise: str) -> str:
     """The hint ``otherwise``, which also says where an address comes from that the user has not typed."""
     from logeion.client.net.connection import CHECK_THE_BROKER, START_A_BROKER
 
-    profile, used = profiles.current(), profiles.in_use()
+    profile, used = profiles.current_profile(), profiles.active_profile_name()
     if profile.bootstrap:
         # A profile names an existing cluster. `logeion up` would start another one.
         otherwise = otherwise.replace(START_A_BROKER, CHECK_THE_BROKER)
-    if _bootstrap_from(ParameterSource.ENVIRONMENT) and not profile.bootstrap:
+    if _is_bootstrap_from(ParameterSource.ENVIRONMENT) and not profile.bootstrap:
         return f"{otherwise}; LOGEION_BOOTSTRAP in the environment names this address"
-    if used and _bootstrap_from(ParameterSource.COMMANDLINE) and not profile.source:
+    if used and _is_bootstrap_from(ParameterSource.COMMANDLINE) and not profile.source:
         return f"{otherwise}; at this address, the profile in use counts only with --profile {used}"
-    if used and _bootstrap_from(ParameterSource.DEFAULT) and profile.source == used:
+    if used and _is_bootstrap_from(ParameterSource.DEFAULT) and profile.source == used:
         return f"{otherwise}; the profile in use, {used}, names this address"
     return otherwise
 
 
-def _bootstrap_from(source: ParameterSource) -> bool:
+def _is_bootstrap_from(source: ParameterSource) -> bool:
     context = click.get_current_context(silent=True)
     return context is not None and context.get_parameter_source("bootstrap") is source

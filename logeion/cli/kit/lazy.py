@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from logeion.cli.kit.examples import add_examples
-from logeion.cli.kit.other_words import check_words
+from logeion.cli.kit.other_words import reject_rpk_command
 
 
 class LazyGroup(click.Group):
@@ -45,7 +45,7 @@ class LazyGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if ctx.parent is None and not ctx.resilient_parsing:
-            check_words(args)
+            reject_rpk_command(args)
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError as error:

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
 
-from logeion.cli.kit.common import NOT_FOUND, USAGE, CliError, count
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import note
+from logeion.cli.kit.common import NOT_FOUND, USAGE, CliError, format_count
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_err
 from logeion.client.positions import TopicPartition
 from logeion.errors import KafkaError, LogeionError, UnknownTopicOrPartitionError
 
@@ -26,7 +26,7 @@ MISTYPED = 0.8
 AUTO_CREATE = "auto.create.topics.enable"
 
 
-def nearest(name: str, names: Iterable[str], alike: float = 0.6) -> str | None:
+def closest_name(name: str, names: Iterable[str], alike: float = 0.6) -> str | None:
     """The most similar of ``names``, if its similarity is at least ``alike`` (1 means equal)."""
     import difflib
 
@@ -53,29 +53,31 @@ async def _find_topic(cluster: Cluster, name: str) -> TopicInfo:
         await clock.sleep(AGAIN_S)
 
 
-async def existing_topic(cluster: Cluster, name: str) -> TopicInfo:
+async def require_topic(cluster: Cluster, name: str) -> TopicInfo:
     """The topic. Raises a CliError with the nearest name if it does not exist, KafkaError for other errors."""
     try:
         return await _find_topic(cluster, name)
     except UnknownTopicOrPartitionError:
-        raise await no_topic(cluster, name) from None
+        raise await topic_not_found_error(cluster, name) from None
 
 
-async def near_topic(cluster: Cluster, name: str, alike: float = 0.6) -> str | None:
+async def find_similar_topic(cluster: Cluster, name: str, alike: float = 0.6) -> str | None:
     """The existing topic with the most similar name; None if none is similar or the topics cannot be listed."""
     from logeion.client.admin.admin import Admin
 
     try:
-        return nearest(name, [info.name for info in await Admin(cluster).topics() if not info.internal], alike)
+        return closest_name(name, [info.name for info in await Admin(cluster).topics() if not info.internal], alike)
     except LogeionError:
         return None  # the caller's error about the topic is more useful than this one
 
 
-async def no_topic(cluster: Cluster, name: str) -> CliError:
+async def topic_not_found_error(cluster: Cluster, name: str) -> CliError:
     """The error for a topic that does not exist, with the nearest name."""
-    near = await near_topic(cluster, name)
+    near = await find_similar_topic(cluster, name)
     meant = f"; did you mean {near!r}?" if near else ""
-    return CliError(f"there is no topic {name!r}{meant}", f"`{again('topic ls')}` lists the topics", NOT_FOUND)
+    return CliError(
+        f"there is no topic {name!r}{meant}", f"`{format_cli_command('topic ls')}` lists the topics", NOT_FOUND
+    )
 
 
 def is_pattern(name: str) -> bool:
@@ -92,12 +94,14 @@ async def matching_topics(cluster: Cluster, names: Iterable[str]) -> tuple[str, 
     for name in names:
         matches = [candidate for candidate in existing if fnmatchcase(candidate, name)] if is_pattern(name) else [name]
         if not matches:
-            raise CliError(f"no topic matches {name!r}", f"`{again('topic ls')}` lists the topics", NOT_FOUND)
+            raise CliError(
+                f"no topic matches {name!r}", f"`{format_cli_command('topic ls')}` lists the topics", NOT_FOUND
+            )
         found += matches
     return tuple(dict.fromkeys(found))
 
 
-async def no_group(cluster: Cluster, name: str) -> CliError:
+async def group_not_found_error(cluster: Cluster, name: str) -> CliError:
     """The error for a group that does not exist, with the nearest name."""
     from logeion.client.admin.groups import Groups
 
@@ -106,23 +110,27 @@ async def no_group(cluster: Cluster, name: str) -> CliError:
     except LogeionError:
         kinds = {}
     if kinds.get(name) == "share":
-        return CliError(f"{name!r} is a queue", f"`{again(f'queue describe {name}')}` shows it", NOT_FOUND)
-    near = nearest(name, kinds)
+        return CliError(f"{name!r} is a queue", f"`{format_cli_command(f'queue describe {name}')}` shows it", NOT_FOUND)
+    near = closest_name(name, kinds)
     meant = f"; did you mean {near!r}?" if near else ""
-    return CliError(f"there is no group {name!r}{meant}", f"`{again('group ls')}` lists the groups", NOT_FOUND)
+    return CliError(
+        f"there is no group {name!r}{meant}", f"`{format_cli_command('group ls')}` lists the groups", NOT_FOUND
+    )
 
 
-async def no_queue(admin: Admin, name: str) -> CliError:
+async def queue_not_found_error(admin: Admin, name: str) -> CliError:
     """The error for a queue that does not exist, with the nearest name."""
     try:
-        near = nearest(name, [queue.group for queue in await admin.queues()])
+        near = closest_name(name, [queue.group for queue in await admin.queues()])
     except LogeionError:
         near = None
     meant = f"; did you mean {near!r}?" if near else ""
-    return CliError(f"there is no queue {name!r}{meant}", f"`{again('queue ls')}` lists the queues", NOT_FOUND)
+    return CliError(
+        f"there is no queue {name!r}{meant}", f"`{format_cli_command('queue ls')}` lists the queues", NOT_FOUND
+    )
 
 
-async def topic_to_write(cluster: Cluster, name: str) -> None:
+async def auto_create_topic(cluster: Cluster, name: str) -> None:
     """Has the brokers create the topic if it does not exist, and says so, because the name may be mistyped.
 
     Raises CliError if the brokers do not create topics automatically.
@@ -132,16 +140,16 @@ async def topic_to_write(cluster: Cluster, name: str) -> None:
         return
     except UnknownTopicOrPartitionError:
         pass
-    if await _auto_create(cluster) == "false":
-        missing = await no_topic(cluster, name)
-        raise CliError(missing.message, f"`{again(f'topic create {name}')}` creates the topic", NOT_FOUND)
-    near = await near_topic(cluster, name, MISTYPED)
+    if await _fetch_auto_create_setting(cluster) == "false":
+        missing = await topic_not_found_error(cluster, name)
+        raise CliError(missing.message, f"`{format_cli_command(f'topic create {name}')}` creates the topic", NOT_FOUND)
+    near = await find_similar_topic(cluster, name, MISTYPED)
     info = await cluster.retrying(lambda: cluster.topic(name, auto_create=True, fresh=True), what=f"topic {name!r}")
     meant = f"; did you mean {near!r}?" if near else ""
-    note(f"created topic {name} with {count(len(info.partitions), 'partition')}{meant}")
+    print_err(f"created topic {name} with {format_count(len(info.partitions), 'partition')}{meant}")
 
 
-async def _auto_create(cluster: Cluster) -> str | None:
+async def _fetch_auto_create_setting(cluster: Cluster) -> str | None:
     """The value of auto.create.topics.enable on a broker; None if the broker does not tell it."""
     from logeion.client.admin.admin import Admin
 
@@ -153,7 +161,7 @@ async def _auto_create(cluster: Cluster) -> str | None:
     return None
 
 
-async def named(cluster: Cluster, names: Iterable[str]) -> list[TopicPartition]:
+async def resolve_partitions(cluster: Cluster, names: Iterable[str]) -> list[TopicPartition]:
     """The partitions that TOPIC (all of its partitions) and TOPIC:PARTITION name. Raises CliError."""
     found: list[TopicPartition] = []
     for name in names:
@@ -162,11 +170,11 @@ async def named(cluster: Cluster, names: Iterable[str]) -> list[TopicPartition]:
             raise CliError(
                 f"{name!r} is not TOPIC:PARTITION", "write the partition as a number, such as orders:0", USAGE
             )
-        indexes = [partition.index for partition in (await existing_topic(cluster, topic)).partitions]
+        indexes = [partition.index for partition in (await require_topic(cluster, topic)).partitions]
         if colon and int(number) not in indexes:
             raise CliError(
-                f"topic {topic!r} has {count(len(indexes), 'partition')}, but no partition {int(number)}",
-                f"`{again(f'topic describe {topic}')}` shows the partitions",
+                f"topic {topic!r} has {format_count(len(indexes), 'partition')}, but no partition {int(number)}",
+                f"`{format_cli_command(f'topic describe {topic}')}` shows the partitions",
                 NOT_FOUND,
             )
         found += [TopicPartition(topic, index) for index in ([int(number)] if colon else indexes)]

@@ -75,14 +75,14 @@ class OtherWordsError(click.UsageError):
         self.ours: str = ours
 
 
-def check_words(words: Sequence[str]) -> None:
+def reject_rpk_command(words: Sequence[str]) -> None:
     """Raises OtherWordsError if the words begin with a command of rpk that has another name here."""
     for length in range(4, 0, -1):
         if (begun := " ".join(words[:length])) in COMMANDS:
             raise OtherWordsError(f"no command {begun!r}", f"logeion {COMMANDS[begun]}")
 
 
-def hint_for_usage(error: click.UsageError) -> str:
+def hint_for_rpk_usage(error: click.UsageError) -> str:
     """Our words for the words of rpk that caused this error; empty if none did."""
     if isinstance(error, OtherWordsError):
         return error.ours

@@ -7,30 +7,30 @@ from typing import Any
 
 import click
 
-from logeion.spelling import expanded
+from logeion.spelling import expand_home
 
 
-def user_path(text: str) -> Path:
+def expand_user_path(text: str) -> Path:
     """The path with its ``~`` replaced. Raises a usage error."""
     try:
-        return Path(expanded(text))
+        return Path(expand_home(text))
     except ValueError as error:
         raise click.UsageError(f"{text}: {error}") from None
 
 
-def _from_home(value: Any) -> Any:
-    return str(user_path(value)) if isinstance(value, str) and value.startswith("~") else value
+def _expand_tilde(value: Any) -> Any:
+    return str(expand_user_path(value)) if isinstance(value, str) and value.startswith("~") else value
 
 
 class UserPath(click.Path):
     """A path that may begin with ``~``."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return super().convert(_from_home(value), param, ctx)
+        return super().convert(_expand_tilde(value), param, ctx)
 
 
 class UserFile(click.File):
     """A file whose path may begin with ``~``."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return super().convert(_from_home(value), param, ctx)
+        return super().convert(_expand_tilde(value), param, ctx)

@@ -33,13 +33,13 @@ class Profile:
         # The same properties, with Kafka's spelling of each key.
         self.values: dict[str, str] = {}
         if properties:
-            from logeion.client.profile_keys import dotted
+            from logeion.client.profile_keys import to_dotted_key
 
-            self.values = {dotted(key): value for key, value in properties.items()}
+            self.values = {to_dotted_key(key): value for key, value in properties.items()}
         self.bootstrap: str = next(filter(None, map(self.values.get, ADDRESS_KEYS)), "")
         self.admin_token: str = self.values.get(ADMIN_TOKEN, "")
 
-    def names_all(self, addresses: str) -> bool:
+    def covers_addresses(self, addresses: str) -> bool:
         """Whether all these addresses are the profile's, or are those that its shell has learned from its cluster."""
         own, given = (set(text.replace(",", " ").split()) for text in (self.bootstrap, addresses))
         of_shell = bool(_kept) and addresses == os.environ.get("LOGEION_BOOTSTRAP")
@@ -50,68 +50,68 @@ class Profile:
         if self.properties:
             from logeion.client.profiles import check_address
 
-            with _as_usage():
+            with _raise_as_usage_error():
                 check_address(self.source, self.properties, "add -b HOST:PORT")
 
     def settings(self, *, strict: bool = False) -> dict[str, Any]:
         """The settings of the client's connections. ``strict`` refuses all other properties."""
-        from logeion.client.profiles import settings_of
+        from logeion.client.profiles import connection_settings
 
-        with _as_usage():
-            return settings_of(self.source, self.properties, strict=strict)
+        with _raise_as_usage_error():
+            return connection_settings(self.source, self.properties, strict=strict)
 
     def security(self, **changes: str) -> Security:
         """TLS and SASL as the properties ask for them. ``changes`` replace single settings."""
-        from logeion.client.security import security_of
+        from logeion.client.security import security_from_settings
         from logeion.errors import ConfigError
 
         try:
-            return security_of(self.settings() | changes)
+            return security_from_settings(self.settings() | changes)
         except ConfigError as error:
             raise click.UsageError(f"profile {self.source}: {error}") from None
 
 
 @contextlib.contextmanager
-def _as_usage() -> Iterator[None]:
+def _raise_as_usage_error() -> Iterator[None]:
     try:
         yield
     except profile_files.ProfileError as error:
         raise click.UsageError(str(error)) from None
 
 
-def names() -> list[str]:
+def list_names() -> list[str]:
     """The named profiles."""
-    with _as_usage():
-        return profile_files.names()
+    with _raise_as_usage_error():
+        return profile_files.list_profile_names()
 
 
-def in_use_file() -> Path:
+def active_profile_file() -> Path:
     """The file with the name that ``profile use`` has chosen."""
-    with _as_usage():
-        return profile_files.folder() / "in-use"
+    with _raise_as_usage_error():
+        return profile_files.profiles_directory() / "in-use"
 
 
-def in_use() -> str:
+def active_profile_name() -> str:
     """The name that ``profile use`` has chosen. It is empty for a user who has no folder of profiles."""
     try:
-        return in_use_file().read_text(errors="replace").strip()
+        return active_profile_file().read_text(errors="replace").strip()
     except (OSError, click.UsageError):
         return ""
 
 
 def path_of(source: str) -> Path:
     """The file of a profile."""
-    with _as_usage():
-        return profile_files.path_of(source)
+    with _raise_as_usage_error():
+        return profile_files.profile_path(source)
 
 
 def load(source: str) -> Profile:
     """The profile of this name, or in this file. Raises a usage error."""
-    with _as_usage():
+    with _raise_as_usage_error():
         return Profile(source, profile_files.read(source))
 
 
-def choose(context: click.Context, option: click.Parameter, source: str | None) -> None:
+def on_profile_option(context: click.Context, option: click.Parameter, source: str | None) -> None:
     """The callback of ``--profile``."""
     if source == "" and not context.resilient_parsing:
         raise click.BadParameter("it is empty; name a profile, or leave the option out for the default cluster")
@@ -119,12 +119,12 @@ def choose(context: click.Context, option: click.Parameter, source: str | None) 
         context.meta[_CHOSEN] = source
 
 
-def fall_back(context: click.Context, given: str) -> None:
+def fall_back_to_active(context: click.Context, given: str) -> None:
     """Takes the profile in use, unless another profile or none is chosen, or ``given`` has another address."""
-    profile = current()
-    if VARIABLE not in os.environ and not profile.source and (name := in_use()):
+    profile = current_profile()
+    if VARIABLE not in os.environ and not profile.source and (name := active_profile_name()):
         try:
-            if name not in names():
+            if name not in list_names():
                 raise click.UsageError(f"the profile in use, {name!r}, is gone; choose one with `logeion profile use`")
             profile = load(name)
             profile.remembered = True
@@ -132,10 +132,10 @@ def fall_back(context: click.Context, given: str) -> None:
             if not given:
                 raise
     if profile.remembered:
-        context.meta[_CHOSEN] = profile if not given or profile.names_all(given) else Profile("", {})
+        context.meta[_CHOSEN] = profile if not given or profile.covers_addresses(given) else Profile("", {})
 
 
-def keep(profile: Profile) -> None:
+def set_process_default(profile: Profile) -> None:
     """Makes this profile the default of all later commands of this process, in all threads."""
     os.environ[VARIABLE] = profile.source
     _kept[:] = [profile] if profile.remembered else []
@@ -143,8 +143,8 @@ def keep(profile: Profile) -> None:
         _piped[profile.source] = profile
 
 
-def current() -> Profile:
-    """The profile of the running command: from ``--profile``, LOGEION_PROFILE or ``fall_back``, else an empty one."""
+def current_profile() -> Profile:
+    """The profile of the running command: from ``--profile``, LOGEION_PROFILE or ``fall_back_to_active``, else an empty one."""
     context = click.get_current_context(silent=True)
     meta = context.meta if context is not None else {}
     named = os.environ.get(VARIABLE)

@@ -6,7 +6,7 @@ import time
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from logeion.cli.kit.terminal import person_at_stderr
+from logeion.cli.kit.terminal import stderr_is_terminal
 
 if TYPE_CHECKING:
     from rich.progress import Progress as Bar
@@ -17,10 +17,10 @@ DRAWN_EVERY_S = 0.1
 
 
 class ProgressBar:
-    """The progress of one piece of work. ``at`` may be called very often. Without a ``total`` there is no bar."""
+    """The progress of one piece of work. ``update`` may be called very often. Without a ``total`` there is no bar."""
 
     def __init__(self, total: int | None) -> None:
-        self._total = total if total and person_at_stderr() else None
+        self._total = total if total and stderr_is_terminal() else None
         self._next = time.monotonic() + SHOWN_AFTER_S
         self._bar: Bar | None = None
         self._done = 0
@@ -35,23 +35,23 @@ class ProgressBar:
             self._bar.stop()
 
     def advance(self, step: int, description: str) -> None:
-        """Like ``at``, for work whose parts each report their own steps."""
+        """Like ``update``, for work whose parts each report their own steps."""
         self._done += step
-        self.at(self._done, description)
+        self.update(self._done, description)
 
-    def at(self, done: int, description: str) -> None:
+    def update(self, done: int, description: str) -> None:
         """Reports that ``done`` of the total is finished; the bar shows ``description`` beside it."""
         now = time.monotonic()
         if self._total is None or now < self._next:
             return
         self._next = now + DRAWN_EVERY_S
         if self._bar is None:
-            self._bar = _bar(self._total)
+            self._bar = _start_bar(self._total)
         (task,) = self._bar.task_ids
         self._bar.update(task, completed=done, description=description, refresh=True)
 
 
-def _bar(total: int) -> Bar:
+def _start_bar(total: int) -> Bar:
     from rich.console import Console
     from rich.progress import BarColumn, TaskProgressColumn, TextColumn, TimeRemainingColumn
     from rich.progress import Progress as Bar

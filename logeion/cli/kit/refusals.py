@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from logeion.client.permissions import Operation, get_permission, name_permission
+from logeion.client.permissions import Operation, add_missing_permission, get_permission
 from logeion.errors import KafkaError
 
 # By command and type of resource. Each of these operations includes DESCRIBE.
@@ -24,11 +24,11 @@ _NEEDS: dict[str, dict[str, Operation]] = {
 }
 
 
-def name_command_permission(error: KafkaError) -> KafkaError:
+def add_command_permission(error: KafkaError) -> KafkaError:
     """The error with the running command's operation in the place of DESCRIBE."""
     context, permission = click.get_current_context(silent=True), get_permission(error)
     if context is None or permission is None:
         return error
     command = context.command_path.removeprefix(context.find_root().command_path).strip()
     operation = _NEEDS.get(command, {}).get(permission.resource)
-    return name_permission(error, operation) if operation else error
+    return add_missing_permission(error, operation) if operation else error

@@ -14,7 +14,13 @@ from rich.control import Control
 from rich.text import Text
 
 from logeion.cli.kit.common import CliError
-from logeion.cli.kit.terminal import in_line, on_terminal, person_at_stdin, say, writing
+from logeion.cli.kit.terminal import (
+    escape_to_single_line,
+    guard_stdout,
+    print_out,
+    stdin_is_terminal,
+    stdout_is_terminal,
+)
 
 Picture = Callable[[int, int], list[Text]]
 """The lines for a screen of this width and height."""
@@ -26,12 +32,12 @@ LOOK_S = 0.1
 _SCROLLS = {b"j": 1, b"[B": 1, b"OB": 1, b"k": -1, b"[A": -1, b"OA": -1, b" ": 20, b"[6~": 20, b"[5~": -20}
 
 
-def cell(value: object, style: str = "") -> Text:
+def text_cell(value: object, style: str = "") -> Text:
     """Any value as text that cannot steer a terminal; nothing for None."""
-    return Text("" if value is None else in_line(str(value)), style)
+    return Text("" if value is None else escape_to_single_line(str(value)), style)
 
 
-def columns(heads: Sequence[str], rows: Sequence[Sequence[Text]], first_max: int = UNLIMITED) -> list[Text]:
+def align_columns(heads: Sequence[str], rows: Sequence[Sequence[Text]], first_max: int = UNLIMITED) -> list[Text]:
     """The heads and the rows, aligned. A head that begins with ``>`` marks a column of numbers."""
     table = [[Text(head.lstrip(">"), "bold") for head in heads], *([cell.copy() for cell in row] for row in rows)]
     for row in table:
@@ -48,14 +54,14 @@ def columns(heads: Sequence[str], rows: Sequence[Sequence[Text]], first_max: int
     return lines
 
 
-def show(picture: Picture) -> None:
+def print_once(picture: Picture) -> None:
     """Print the picture once. A pipe gets whole lines without colours."""
-    if not on_terminal():
+    if not stdout_is_terminal():
         for line in picture(UNLIMITED, UNLIMITED):
-            say(line.plain)
+            print_out(line.plain)
         return
     console = Console(highlight=False)
-    with writing():
+    with guard_stdout():
         console.print(Text("\n").join(picture(console.width, UNLIMITED)), soft_wrap=True)
 
 
@@ -69,35 +75,35 @@ def repeat(once: Callable[[], object], interval_s: float) -> None:
 
 def watch(title: str, fetch: Callable[[], Picture], interval_s: float) -> None:
     """Show a new picture at this interval, until q or Ctrl-C. Only the first ``fetch`` may end it with a CliError."""
-    if not on_terminal():
-        repeat(lambda: show(fetch()), interval_s)
+    if not stdout_is_terminal():
+        repeat(lambda: print_once(fetch()), interval_s)
         return
     console = Console(highlight=False, file=sys.stdout)
-    picture, status, top = fetch(), _status(title), 0
+    picture, status, top = fetch(), _status_line(title), 0
     due = time.monotonic() + interval_s
-    with contextlib.suppress(KeyboardInterrupt), _single_keys(), console.screen() as screen:
+    with contextlib.suppress(KeyboardInterrupt), _cbreak_mode(), console.screen() as screen:
         while True:
-            lines, top = _frame(picture, status, top, *console.size)
+            lines, top = _render_frame(picture, status, top, *console.size)
             console.control(Control.home())
             screen.update(Group(*lines))
-            keys = _wait(console, due)
+            keys = _wait_for_key_or_resize(console, due)
             if b"q" in keys:
                 return
             top += sum(keys.count(key) * step for key, step in _SCROLLS.items())
             if time.monotonic() >= due:
                 began = time.monotonic()
                 try:
-                    picture, status = fetch(), _status(title)
+                    picture, status = fetch(), _status_line(title)
                 except CliError as error:
-                    status = cell(f" OUT OF DATE: {error.message}", "white on red")
+                    status = text_cell(f" OUT OF DATE: {error.message}", "white on red")
                 due = max(began + interval_s, time.monotonic() + LOOK_S)
 
 
-def _status(title: str) -> Text:
-    return cell(f" {time.strftime('%H:%M:%S')}  {title}", "reverse")
+def _status_line(title: str) -> Text:
+    return text_cell(f" {time.strftime('%H:%M:%S')}  {title}", "reverse")
 
 
-def _frame(picture: Picture, status: Text, top: int, width: int, height: int) -> tuple[list[Text], int]:
+def _render_frame(picture: Picture, status: Text, top: int, width: int, height: int) -> tuple[list[Text], int]:
     """The lines of the screen, and the number of the picture's line that comes first."""
     room = max(1, height - 1)
     lines = picture(width, room)
@@ -111,22 +117,22 @@ def _frame(picture: Picture, status: Text, top: int, width: int, height: int) ->
     return shown, top
 
 
-def _wait(console: Console, due: float) -> bytes:
+def _wait_for_key_or_resize(console: Console, due: float) -> bytes:
     """Wait for keys, for another size of the terminal, or until ``due``."""
     size = console.size
     while console.size == size and (left := due - time.monotonic()) > 0:
-        if select.select([sys.stdin] if person_at_stdin() else [], [], [], min(left, LOOK_S))[0]:
+        if select.select([sys.stdin] if stdin_is_terminal() else [], [], [], min(left, LOOK_S))[0]:
             return os.read(sys.stdin.fileno(), 256) or b"q"
     return b""
 
 
 @contextlib.contextmanager
-def _single_keys() -> Iterator[None]:
+def _cbreak_mode() -> Iterator[None]:
     import termios
     import tty
 
     with contextlib.ExitStack() as undo:
-        if person_at_stdin():
+        if stdin_is_terminal():
             undo.callback(termios.tcsetattr, sys.stdin, termios.TCSADRAIN, termios.tcgetattr(sys.stdin))
             tty.setcbreak(sys.stdin)
         yield

@@ -9,8 +9,8 @@ from urllib.parse import urlencode
 import msgspec
 
 from logeion.cli.kit.admin_http import AdminNode, find_nodes
-from logeion.cli.kit.common import NOT_FOUND, CliError, confirm, name_cluster, print_json
-from logeion.cli.kit.terminal import in_line, say
+from logeion.cli.kit.common import NOT_FOUND, CliError, confirm, print_json, print_target_cluster
+from logeion.cli.kit.terminal import escape_to_single_line, print_out
 from logeion.console.steering import Fault, Order
 
 T = TypeVar("T")
@@ -33,11 +33,11 @@ class AnyNode:
     def get(self, path: str, shape: type[T], **query: object) -> T:
         """The answer to a question."""
         asked = f"{path}?{urlencode(query, errors='replace')}"
-        return _decoded(self._running().request(asked, timeout_s=min(READ_S, self._timeout_s)), shape)
+        return _decode_response(self._find_live_node().request(asked, timeout_s=min(READ_S, self._timeout_s)), shape)
 
-    def get_from_upgraded(self, path: str, shape: type[T], **query: object) -> T:
+    def get_from_upgraded_node(self, path: str, shape: type[T], **query: object) -> T:
         """``get`` for a route that older releases lack. After the status 404 the next node is asked."""
-        self._running()
+        self._find_live_node()
         for _ in self._nodes[:]:
             try:
                 return self.get(path, shape, **query)
@@ -47,21 +47,21 @@ class AnyNode:
             self._nodes.append(self._nodes.pop(0))
         raise CliError(f"no node that was reached answers {path}", "upgrade the nodes to this command's release")
 
-    def order(self, path: str, order: Order) -> Fault:
+    def send_command(self, path: str, order: Order) -> Fault:
         """Have the order carried out. An order is never sent twice."""
-        return _decoded(self.post(path, order), Fault)
+        return _decode_response(self.post(path, order), Fault)
 
     def post(self, path: str, body: msgspec.Struct) -> bytes:
         """Send the body once, and return the answer."""
-        return self._running().request(path, msgspec.to_builtins(body))
+        return self._find_live_node().request(path, msgspec.to_builtins(body))
 
-    def _running(self) -> AdminNode:
-        if not self._probe():
+    def _find_live_node(self) -> AdminNode:
+        if not self._rotate_to_live_node():
             self._nodes = find_nodes(self._bootstrap, self._timeout_s, patience_s=OTHERS_S)
-            self._probe()
+            self._rotate_to_live_node()
         return self._nodes[0]
 
-    def _probe(self) -> bool:
+    def _rotate_to_live_node(self) -> bool:
         """Put a node that answers first. False if none answers."""
         for _ in range(len(self._nodes)):
             with contextlib.suppress(CliError):
@@ -71,24 +71,24 @@ class AnyNode:
         return False
 
 
-def _decoded(answer: bytes, shape: type[T]) -> T:
+def _decode_response(answer: bytes, shape: type[T]) -> T:
     try:
         return msgspec.json.decode(answer, type=shape)
     except msgspec.DecodeError as error:
         raise CliError(f"the node's answer is not understood: {error}", "use the node's release of logeion") from error
 
 
-def act(path: str, order: Order, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+def confirm_and_execute(path: str, order: Order, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """Ask for confirmation unless ``yes`` is set, have the order carried out, and print what was done."""
     cluster = AnyNode(bootstrap, timeout_s)
-    name_cluster()
+    print_target_cluster()
     if not yes:
-        planned = cluster.order(path, msgspec.structs.replace(order, dry_run=True))
-        confirm(in_line(f"{planned.text[0].upper()}{planned.text[1:]}?"), False, unattended=False)
+        planned = cluster.send_command(path, msgspec.structs.replace(order, dry_run=True))
+        confirm(escape_to_single_line(f"{planned.text[0].upper()}{planned.text[1:]}?"), False, unattended=False)
         # A leader may move meanwhile. The order goes only to the confirmed targets.
         order = msgspec.structs.replace(order, targets=[target.name for target in planned.targets])
-    fault = cluster.order(path, order)
+    fault = cluster.send_command(path, order)
     if output == "json":
         print_json(msgspec.to_builtins(fault))
     else:
-        say(f"done: {fault.text}")
+        print_out(f"done: {fault.text}")

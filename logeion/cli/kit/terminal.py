@@ -18,56 +18,56 @@ ACTING = re.compile(f"[{_ACTING}]")
 ACTING_IN_LINE = re.compile(f"[{_ACTING}\t\n]")
 
 
-def on_terminal() -> bool:
+def stdout_is_terminal() -> bool:
     """Whether stdout is a terminal."""
     return sys.stdout is not None and sys.stdout.isatty()
 
 
-def person_at_stdin() -> bool:
+def stdin_is_terminal() -> bool:
     """Whether stdin is a terminal, so that the command can ask questions."""
     return sys.stdin is not None and sys.stdin.isatty()
 
 
-def person_at_stderr() -> bool:
+def stderr_is_terminal() -> bool:
     """Whether stderr is a terminal, so that progress can be shown there."""
     return sys.stderr is not None and sys.stderr.isatty()
 
 
-def harmless(text: str, acting: re.Pattern[str] = ACTING) -> str:
+def escape_control_chars(text: str, acting: re.Pattern[str] = ACTING) -> str:
     """The text with each character in ``acting`` replaced by its escape, such as ``\\x1b``."""
-    return acting.sub(_escape, text)
+    return acting.sub(_escape_match, text)
 
 
-def in_line(text: str) -> str:
-    """``harmless`` text in which tabs and line feeds are escaped too, so that it stays in its line and column."""
-    return harmless(text, ACTING_IN_LINE)
+def escape_to_single_line(text: str) -> str:
+    """``escape_control_chars`` text in which tabs and line feeds are escaped too, so that it stays in its line and column."""
+    return escape_control_chars(text, ACTING_IN_LINE)
 
 
-def harmless_json(text: str) -> str:
+def escape_json_for_terminal(text: str) -> str:
     """The same JSON with the characters that act on a terminal written as JSON escapes."""
     return ACTING.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
-def _escape(found: re.Match[str]) -> str:
+def _escape_match(found: re.Match[str]) -> str:
     return found[0].encode("unicode_escape").decode("ascii")
 
 
-def say(text: str) -> None:
+def print_out(text: str) -> None:
     """Writes a line to stdout. Raises OutputError."""
     if sys.stdout is not None:
-        with writing():
-            click.echo(in_line(text) if on_terminal() else text)
+        with guard_stdout():
+            click.echo(escape_to_single_line(text) if stdout_is_terminal() else text)
 
 
-def say_json(text: str, *, nl: bool = True) -> None:
+def print_json_text(text: str, *, nl: bool = True) -> None:
     """Writes JSON, or a part of it, to stdout. Raises OutputError."""
-    with writing():
-        click.echo(harmless_json(text) if on_terminal() else text, nl=nl)
+    with guard_stdout():
+        click.echo(escape_json_for_terminal(text) if stdout_is_terminal() else text, nl=nl)
 
 
-def note(text: str) -> None:
+def print_err(text: str) -> None:
     """Writes a line to stderr, apart from the command's output."""
-    click.echo(in_line(text), err=True)
+    click.echo(escape_to_single_line(text), err=True)
 
 
 class OutputError(Exception):
@@ -75,7 +75,7 @@ class OutputError(Exception):
 
 
 @contextmanager
-def writing() -> Iterator[TextIO]:
+def guard_stdout() -> Iterator[TextIO]:
     """Wraps all writing to stdout, so that its errors can be told from other OSErrors.
 
     Raises OutputError, or BrokenPipeError if the reader of a pipe has gone.
@@ -102,11 +102,11 @@ def set_up_streams() -> None:
 def flush() -> None:
     """Flushes stdout. Raises OutputError, BrokenPipeError."""
     if sys.stdout is not None:
-        with writing() as stdout:
+        with guard_stdout() as stdout:
             stdout.flush()
 
 
-def leave(code: int) -> NoReturn:
+def exit_discarding_stdout(code: int) -> NoReturn:
     """Exits although stdout cannot be written. Python flushes the rest to /dev/null, so that it reports no error."""
     null = os.open(os.devnull, os.O_WRONLY)
     os.dup2(null, 1)

@@ -12,16 +12,16 @@ from typing import Any
 import click
 
 from logeion.cli.kit.common import USAGE, CliError
-from logeion.cli.kit.paths import user_path
+from logeion.cli.kit.paths import expand_user_path
 
 NAMED: re.Pattern[str] = re.compile(r"([\w.]+|.+\.py):([\w.]+)")
 
 
-def imported(module: str, name: str) -> Any:
+def import_object(module: str, name: str) -> Any:
     """The object of this name in a module, or in a file. Raises CliError."""
     folder = os.getcwd()
     if module.endswith(".py"):
-        path = user_path(module).absolute()
+        path = expand_user_path(module).absolute()
         # A file below this folder may be a part of a package, and import its neighbours.
         path = path.relative_to(folder) if path.is_relative_to(folder) else path
         folder, parts = (str(path.parent), (path.stem,)) if path.is_absolute() else (folder, path.with_suffix("").parts)
@@ -36,10 +36,12 @@ def imported(module: str, name: str) -> Any:
         raise CliError(f"cannot import {module}:{name}: {type(cause).__name__}: {cause}", hint, USAGE) from cause
     finally:
         sys.path.remove(folder)
-        click.get_current_context().call_on_close(functools.partial(_forget, set(sys.modules) - before, folder))
+        click.get_current_context().call_on_close(
+            functools.partial(_unload_user_modules, set(sys.modules) - before, folder)
+        )
 
 
-def _forget(modules: set[str], folder: str) -> None:
+def _unload_user_modules(modules: set[str], folder: str) -> None:
     """Drops the program's own modules, so that the next command of a shell sees the changes in their files."""
     for name in modules:
         file = getattr(sys.modules.get(name), "__file__", None) or ""

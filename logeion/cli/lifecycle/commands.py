@@ -8,9 +8,9 @@ from typing import Any
 import click
 
 from logeion.cli.kit.common import F, connection_options, output_option, print_json, run_client, yes_option
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import say
-from logeion.cli.kit.units import Duration, rate_of
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_out
+from logeion.cli.kit.units import Duration, parse_byte_rate
 
 from .job import Job, Pace
 
@@ -18,16 +18,16 @@ NODE = click.IntRange(0, 2**31 - 1)
 WEEK_S = 7 * 86_400
 
 
-def _options(*options: Callable[[Any], Any]) -> Callable[[F], F]:
-    def add(command: F) -> F:
+def _combine_options(*options: Callable[[Any], Any]) -> Callable[[F], F]:
+    def apply_options(command: F) -> F:
         for option in reversed(options):
             command = option(command)
         return command
 
-    return add
+    return apply_options
 
 
-def _nodes(*, required: bool) -> Callable[[F], F]:
+def _nodes_argument(*, required: bool) -> Callable[[F], F]:
     return click.argument(
         "nodes", nargs=-1, type=NODE, required=required, metavar="NODE…" if required else "[NODE]…",
         callback=lambda context, argument, nodes: list(dict.fromkeys(nodes)),
@@ -35,7 +35,7 @@ def _nodes(*, required: bool) -> Callable[[F], F]:
 
 
 def _job_options(wait: str, step: str) -> Callable[[F], F]:
-    return _options(
+    return _combine_options(
         click.option(
             "--wait", "wait_s", type=Duration(most_s=WEEK_S), default=wait, show_default=True,
             help=f"How long {step} may take. Here --timeout limits only single requests.",
@@ -52,9 +52,9 @@ def _run_option(verb: str) -> Callable[[F], F]:
 
 _throttle_option = click.option(
     "--throttle", "rate", metavar="RATE", help="The most that each node copies, such as 10MB/s.",
-    callback=lambda context, option, text: None if text is None else rate_of(text),
+    callback=lambda context, option, text: None if text is None else parse_byte_rate(text),
 )  # fmt: skip
-_move_options = _options(
+_move_options = _combine_options(
     _throttle_option,
     click.option(
         "--parallel", type=click.IntRange(1, 50), default=10, show_default=True, metavar="N",
@@ -62,7 +62,7 @@ _move_options = _options(
     ),
     _job_options("1h", "one partition's move"),
 )  # fmt: skip
-_roll_options = _options(
+_roll_options = _combine_options(
     click.option(
         "--pause", "pause_s", type=Duration(0), default="3s", show_default=True,
         help="The time between two nodes, in which clients reconnect.",
@@ -82,7 +82,7 @@ def rebalance(onto: int | None, rate: int | None, parallel: int, **job: Any) -> 
 
 
 @click.command()
-@_nodes(required=True)
+@_nodes_argument(required=True)
 @_move_options
 def drain(nodes: list[int], rate: int | None, parallel: int, **job: Any) -> None:
     """Move all replicas and the vote off NODE.
@@ -92,28 +92,28 @@ def drain(nodes: list[int], rate: int | None, parallel: int, **job: Any) -> None
     """
     from . import moving
 
-    moving.empty(Job(**job), Pace(parallel, rate), nodes)
+    moving.drain_nodes(Job(**job), Pace(parallel, rate), nodes)
 
 
 @click.command()
-@_nodes(required=True)
+@_nodes_argument(required=True)
 @click.option("-y", "--yes", is_flag=True, expose_value=False, help="Accepted as by drain; nothing is asked.")
 @output_option
 @connection_options
 def undrain(nodes: list[int], output: str, bootstrap: str, timeout_s: float) -> None:
     """Let a drained NODE take partitions again."""
     from . import moving
-    from .survey import named
+    from .survey import format_nodes
 
     run_client(bootstrap, timeout_s, lambda cluster: moving.undrain(cluster, nodes))
     if output == "json":
         print_json({"undrained": nodes})
     else:
-        say(f"undrained {named(nodes)}; `{again('cluster rebalance')}` moves partitions back")
+        print_out(f"undrained {format_nodes(nodes)}; `{format_cli_command('cluster rebalance')}` moves partitions back")
 
 
 @click.command()
-@_nodes(required=True)
+@_nodes_argument(required=True)
 @_run_option("stops")
 @_move_options
 def decommission(nodes: list[int], command: str | None, rate: int | None, parallel: int, **job: Any) -> None:
@@ -124,7 +124,7 @@ def decommission(nodes: list[int], command: str | None, rate: int | None, parall
     from . import moving
     from .switch import Switch
 
-    moving.empty(Job(**job), Pace(parallel, rate), nodes, stop=Switch(command, job["wait_s"], restart=False))
+    moving.drain_nodes(Job(**job), Pace(parallel, rate), nodes, stop=Switch(command, job["wait_s"], restart=False))
 
 
 @click.command()
@@ -142,11 +142,11 @@ def replace(old: int, new: int, command: str | None, rate: int | None, parallel:
 
     if old == new:
         raise click.UsageError("OLD and NEW are the same node; a node with a new disk only needs to be started")
-    moving.empty(Job(**job), Pace(parallel, rate), [old], new, Switch(command, job["wait_s"], restart=False))
+    moving.drain_nodes(Job(**job), Pace(parallel, rate), [old], new, Switch(command, job["wait_s"], restart=False))
 
 
 @click.command()
-@_nodes(required=False)
+@_nodes_argument(required=False)
 @_run_option("restarts")
 @_roll_options
 def restart(nodes: list[int], command: str | None, pause_s: float, **job: Any) -> None:
@@ -161,7 +161,7 @@ def restart(nodes: list[int], command: str | None, pause_s: float, **job: Any) -
 
 
 @click.command()
-@_nodes(required=False)
+@_nodes_argument(required=False)
 @_run_option("upgrades and restarts")
 @click.option(
     "--finalise/--no-finalise", default=None,

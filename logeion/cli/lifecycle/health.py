@@ -6,13 +6,13 @@ import asyncio
 
 from msgspec.structs import replace
 
-from logeion.cli.kit.common import count
-from logeion.cli.kit.terminal import note
+from logeion.cli.kit.common import format_count
+from logeion.cli.kit.terminal import print_err
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.health import Health, judge
-from logeion.client.admin.mirrors import described_mirrors
+from logeion.client.admin.health import Health, evaluate_health
+from logeion.client.admin.mirrors import describe_all_mirrors
 from logeion.client.admin.operations import Operations, PartitionState
-from logeion.client.admin.probe import stalled
+from logeion.client.admin.probe import find_stalled_partitions
 from logeion.client.admin.tiers import describe_tiers
 from logeion.client.admin.transaction_info import HANGING_AFTER_S
 from logeion.client.net.cluster import Cluster
@@ -26,27 +26,29 @@ from logeion.errors import (
 )
 from logeion.wire.apis import DescribeTiersResponse
 
-from .survey import BROKER_EPOCH, list_all_topics, setting
+from .survey import BROKER_EPOCH, fetch_node_setting, list_all_topics
 
 
-async def examine(cluster: Cluster, older_than_s: float | None = HANGING_AFTER_S, *, mirrors: bool = True) -> Health:
+async def check_health(
+    cluster: Cluster, older_than_s: float | None = HANGING_AFTER_S, *, mirrors: bool = True
+) -> Health:
     """The cluster's health, from the brokers' answers to ordinary client requests.
 
     If ``older_than_s`` is None, transactions are not checked.
     """
     operations = Operations(cluster)
-    state = await operations.describe()
-    partitions = await operations.partitions()
+    state = await operations.describe_cluster()
+    partitions = await operations.describe_partitions()
     controller: int | None = state.controller_id if state.controller_id >= 0 else None
     adding: dict[tuple[str, int], int] = {}
     voting: set[int] = set()
     try:
-        quorum = await operations.quorum()
+        quorum = await operations.describe_quorum()
         controller = quorum.leader if quorum.leader >= 0 else None
         voting = {voter.node for voter in quorum.voters}
         adding = {
             (reassignment.topic, reassignment.partition): len(reassignment.adding)
-            for reassignment in await operations.reassignments()
+            for reassignment in await operations.list_reassignments()
         }
     except KafkaError as error:
         if error.name == "CLUSTER_AUTHORIZATION_FAILED":
@@ -54,13 +56,17 @@ async def examine(cluster: Cluster, older_than_s: float | None = HANGING_AFTER_S
         # A broker without these APIs still has a controller. Any other error means that there is none.
         if error.name != "UNSUPPORTED_VERSION":
             controller = None
-    least = await operations.min_in_sync(partition.topic for partition in partitions)
-    silent = await operations.silent(node for node in state.nodes if not node.fenced)
-    found = await _with_unregistered(cluster, judge(state, controller, partitions, least, adding, silent), voting)
+    least = await operations.fetch_min_insync_replicas(partition.topic for partition in partitions)
+    silent = await operations.find_unresponsive_nodes(node for node in state.nodes if not node.fenced)
+    found = await _add_unregistered_voters(
+        cluster, evaluate_health(state, controller, partitions, least, adding, silent), voting
+    )
     await _warn_of_hidden_topics(cluster, found, partitions)
-    found = await _with_tiering(cluster, await _with_losses(cluster, found))
-    found = await _with_mirrors(cluster, found) if mirrors else found
-    return await _with_hanging(cluster, await _with_stalled(cluster, found, partitions), older_than_s)
+    found = await _add_tiering_health(cluster, await _add_data_losses(cluster, found))
+    found = await _add_mirror_problems(cluster, found) if mirrors else found
+    return await _add_hanging_transactions(
+        cluster, await _add_stalled_partitions(cluster, found, partitions), older_than_s
+    )
 
 
 async def _warn_of_hidden_topics(cluster: Cluster, found: Health, partitions: list[PartitionState]) -> None:
@@ -72,32 +78,32 @@ async def _warn_of_hidden_topics(cluster: Cluster, found: Health, partitions: li
     try:
         if hidden := await list_all_topics(cluster, node) - {partition.topic for partition in partitions}:
             # A topic that was created or deleted meanwhile is not hidden.
-            hidden -= {partition.topic for partition in await Operations(cluster, node).partitions()}
+            hidden -= {partition.topic for partition in await Operations(cluster, node).describe_partitions()}
             hidden &= await list_all_topics(cluster, node)
     except LogeionError as error:
-        note(f"warning: topics that this user may not describe are not checked, and cannot be counted: {error}")
+        print_err(f"warning: topics that this user may not describe are not checked, and cannot be counted: {error}")
         return
     if hidden:
-        note(f"warning: not checked: {count(len(hidden), 'topic')} that this user may not describe")
+        print_err(f"warning: not checked: {format_count(len(hidden), 'topic')} that this user may not describe")
 
 
-async def _with_losses(cluster: Cluster, found: Health) -> Health:
+async def _add_data_losses(cluster: Cluster, found: Health) -> Health:
     try:
         return replace(found, losses=tuple((await Admin(cluster).losses()).values()))
     except ClusterAuthorizationFailedError as error:
-        note(f"warning: losses of data are not checked: {error}")
+        print_err(f"warning: losses of data are not checked: {error}")
         return found
 
 
-async def _with_tiering(cluster: Cluster, found: Health) -> Health:
-    async def ask(node: int) -> DescribeTiersResponse:
+async def _add_tiering_health(cluster: Cluster, found: Health) -> Health:
+    async def describe_node_tiers(node: int) -> DescribeTiersResponse:
         try:
             return await describe_tiers(cluster, node, topic="")
         except LogeionError as error:
             return DescribeTiersResponse(problems=[f"node {node} does not answer: {error}"])
 
     nodes = sorted({node.node for node in found.nodes} - {*found.fenced, *found.silent})
-    answers = await asyncio.gather(*map(ask, nodes))
+    answers = await asyncio.gather(*map(describe_node_tiers, nodes))
     return replace(
         found,
         tiering=tuple(problem for answer in answers for problem in answer.problems),
@@ -110,42 +116,46 @@ async def _with_tiering(cluster: Cluster, found: Health) -> Health:
     )
 
 
-async def _with_mirrors(cluster: Cluster, found: Health) -> Health:
+async def _add_mirror_problems(cluster: Cluster, found: Health) -> Health:
     """A node that is away is a problem already, and the description of a mirror would wait for it."""
     if found.controller is None or found.silent:
         return found
     try:
-        described = await described_mirrors(Admin(cluster))
+        described = await describe_all_mirrors(Admin(cluster))
     except UnsupportedVersionError:
         return found
     return replace(found, mirrors=tuple(mirror.problem for mirror in described if mirror.problem))
 
 
-async def _with_stalled(cluster: Cluster, found: Health, partitions: list[PartitionState]) -> Health:
+async def _add_stalled_partitions(cluster: Cluster, found: Health, partitions: list[PartitionState]) -> Health:
     """Adds the leaders that could take no records. Without a controller, no leader can confirm that it still leads."""
     if found.controller is None:
         return found
     away = {-1, *found.fenced, *found.silent}
     return replace(
         found,
-        stalled=tuple(await stalled(cluster, [partition for partition in partitions if partition.leader not in away])),
+        stalled=tuple(
+            await find_stalled_partitions(
+                cluster, [partition for partition in partitions if partition.leader not in away]
+            )
+        ),
     )
 
 
-async def _with_unregistered(cluster: Cluster, found: Health, voting: set[int]) -> Health:
+async def _add_unregistered_voters(cluster: Cluster, found: Health, voting: set[int]) -> Health:
     """Adds the voters without a registration. Apache Kafka's voters need none, so a node must prove to be Logeion's."""
     registered = {node.node for node in found.nodes}
     answering = registered - {*found.fenced, *found.silent}
     if voting <= registered or not answering:
         return found
     try:
-        ours = bool(await setting(cluster, min(answering), BROKER_EPOCH))
+        ours = bool(await fetch_node_setting(cluster, min(answering), BROKER_EPOCH))
     except ClusterAuthorizationFailedError:
         ours = not voting.isdisjoint(registered)
     return replace(found, unregistered=tuple(sorted(voting - registered))) if ours else found
 
 
-async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float | None) -> Health:
+async def _add_hanging_transactions(cluster: Cluster, found: Health, older_than_s: float | None) -> Health:
     """Adds the hanging transactions, if all leaders and coordinators can be asked."""
     if older_than_s is None or found.controller is None or found.silent or found.offline or found.stalled:
         return found
@@ -153,5 +163,5 @@ async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float | N
         hanging = await Admin(cluster).hanging_transactions(older_than_s=older_than_s)
         return replace(found, hanging=tuple(hanging))
     except (TopicAuthorizationFailedError, TransactionalIdAuthorizationFailedError, UnsupportedVersionError) as error:
-        note(f"warning: hanging transactions are not checked: {error}")
+        print_err(f"warning: hanging transactions are not checked: {error}")
         return found

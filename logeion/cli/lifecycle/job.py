@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from logeion.cli.kit.common import confirm, print_json, run_client
-from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster
@@ -32,29 +32,29 @@ class Job(NamedTuple):
     yes: bool
     dry_run: bool
 
-    def ask(self, work: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
+    def run_with_cluster(self, work: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
         """Runs ``work`` with a connected Cluster."""
         return run_client(self.bootstrap, self.timeout_s, work)
 
-    def agreed(self, question: str) -> bool:
+    def confirm_unless_dry_run(self, question: str) -> bool:
         """False for a dry run. Otherwise asks the question, if there is one, and raises unless the user agrees."""
         if question and not self.dry_run:
             confirm(question, self.yes, unattended=False)
         return not self.dry_run
 
-    def report(self, text: str, result: Mapping[str, object]) -> None:
+    def print_result(self, text: str, result: Mapping[str, object]) -> None:
         """Prints the result."""
         if self.output == "json":
             print_json({"done": not self.dry_run, **result})
         else:
-            say("dry run: nothing was changed" if self.dry_run else text)
+            print_out("dry run: nothing was changed" if self.dry_run else text)
 
 
 @contextlib.contextmanager
-def resumable(how: Callable[[], str]) -> Iterator[None]:
+def print_resume_hint_on_error(how: Callable[[], str]) -> Iterator[None]:
     """Says how to go on after an error or Ctrl-C."""
     try:
         yield
     except BaseException:
-        note(f"stopped: {how()}")
+        print_err(f"stopped: {how()}")
         raise

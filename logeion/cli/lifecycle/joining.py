@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.terminal import note
+from logeion.cli.kit.terminal import print_err
 
 # This file in the data directory says that the node has got its share.
 JOINED = "joined"
@@ -22,17 +22,17 @@ class Joining:
 
     def __init__(self, options: Sequence[str]) -> None:
         self._options = options
-        self._profile = profiles.current()
+        self._profile = profiles.current_profile()
         self._child: subprocess.Popen[bytes] | None = None
 
-    def begin(self, directory: Path, details: Mapping[str, Any]) -> None:
+    def start_rebalance_once(self, directory: Path, details: Mapping[str, Any]) -> None:
         """Called whenever the node's tree has become ready. An earlier child has ended with the earlier tree."""
         if (directory / JOINED).exists():
             return
         listener = next(iter(details["endpoints"].values()))
         protocol = listener["protocol"]
         if protocol != "PLAINTEXT" and not self._profile.source:
-            note(
+            print_err(
                 f"warning: the node takes no share of partitions: its listener is {protocol}, so --join needs --profile"
             )
             return
@@ -42,26 +42,26 @@ class Joining:
         try:
             self._child = subprocess.Popen(command, stdin=subprocess.PIPE)
         except OSError as error:
-            note(f"warning: the node runs without its share of partitions: {error}")
+            print_err(f"warning: the node runs without its share of partitions: {error}")
 
 
-def _end_with_node() -> None:
+def _exit_when_node_exits() -> None:
     os.read(0, 1)
     os._exit(1)
 
 
-def _join(joined: str, *options: str) -> None:
+def _run_join_rebalance(joined: str, *options: str) -> None:
     from ..main import main
 
-    threading.Thread(target=_end_with_node, daemon=True).start()
+    threading.Thread(target=_exit_when_node_exits, daemon=True).start()
     try:
         main(["cluster", "rebalance", "--yes", *options])
     except SystemExit as end:
         if end.code:
-            note("warning: the node lacks its share of partitions; run `logeion cluster rebalance`, or restart it")
+            print_err("warning: the node lacks its share of partitions; run `logeion cluster rebalance`, or restart it")
         else:
             Path(joined).touch()
 
 
 if __name__ == "__main__":
-    _join(*sys.argv[1:])
+    _run_join_rebalance(*sys.argv[1:])

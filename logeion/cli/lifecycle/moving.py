@@ -7,22 +7,22 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 
-from logeion.cli.kit.common import count, print_table
-from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.common import format_count, print_table
+from logeion.cli.kit.terminal import print_err, print_out
 from logeion.client.admin.admin import DELETE, SET
 from logeion.client.admin.operations import Operations
-from logeion.client.admin.throttling import alter_broker
+from logeion.client.admin.throttling import alter_broker_configs
 from logeion.client.net.cluster import Cluster
 from logeion.errors import BrokerIdNotRegisteredError, InvalidConfigError, InvalidRequestError
 
 from . import goals
 from .goals import Goal, Plan
-from .job import Job, Pace, resumable
+from .job import Job, Pace, print_resume_hint_on_error
 from .mover import Mover
-from .planner import racks_of
-from .survey import CORDONED, Survey, listed, named, survey
+from .planner import count_racks
+from .survey import CORDONED, Survey, format_nodes, join_node_ids, survey_cluster
 from .switch import Switch
-from .waiting import until
+from .waiting import poll_until_done
 
 RESUME = "moves that have begun go on; the same command does the rest"
 
@@ -30,62 +30,72 @@ RESUME = "moves that have begun go on; the same command does the rest"
 def rebalance(job: Job, pace: Pace, onto: int | None) -> None:
     """``cluster rebalance``."""
     done = "the cluster is balanced" if onto is None else f"node {onto} has its share"
-    _reach(job, pace, partial(goals.balanced, onto=onto), done)
+    _plan_confirm_and_move(job, pace, partial(goals.plan_rebalance, onto=onto), done)
 
 
 def move_actor(job: Job, pace: Pace, actor: str, node: int) -> None:
     """``actor move``."""
-    _reach(job, pace, partial(goals.moved, actor=actor, node=node), f"{actor} is on node {node} now")
+    _plan_confirm_and_move(
+        job, pace, partial(goals.plan_actor_move, actor=actor, node=node), f"{actor} is on node {node} now"
+    )
 
 
-def _reach(job: Job, pace: Pace, goal: Goal, done: str) -> None:
-    seen = job.ask(survey)
+def _plan_confirm_and_move(job: Job, pace: Pace, goal: Goal, done: str) -> None:
+    seen = job.run_with_cluster(survey_cluster)
     plan = goal(seen)
-    _show(job, seen, plan)
-    if job.agreed(f"Move {count(len(plan.moves), 'partition')}?" if plan.moves else ""):
-        with resumable(lambda: RESUME):
-            job.ask(lambda cluster: Mover(cluster, pace, job.wait_s).reach(goal))
-    job.report(done, _as_object(plan))
+    _print_plan(job, seen, plan)
+    if job.confirm_unless_dry_run(f"Move {format_count(len(plan.moves), 'partition')}?" if plan.moves else ""):
+        with print_resume_hint_on_error(lambda: RESUME):
+            job.run_with_cluster(lambda cluster: Mover(cluster, pace, job.wait_s).reach_goal(goal))
+    job.print_result(done, _plan_to_dict(plan))
 
 
-def empty(job: Job, pace: Pace, nodes: Sequence[int], heir: int | None = None, stop: Switch | None = None) -> None:
+def drain_nodes(
+    job: Job, pace: Pace, nodes: Sequence[int], heir: int | None = None, stop: Switch | None = None
+) -> None:
     """``cluster drain``; with ``stop`` also ``decommission`` and ``replace``."""
-    goal = partial(goals.emptied, nodes=nodes, heir=heir, for_good=stop is not None)
-    seen = job.ask(survey)
-    seen.check_known(nodes)
+    goal = partial(goals.plan_drain, nodes=nodes, heir=heir, for_good=stop is not None)
+    seen = job.run_with_cluster(survey_cluster)
+    seen.check_nodes_known(nodes)
     plan = goal(seen)
-    _show(job, seen, plan)
+    _print_plan(job, seen, plan)
 
-    async def work(cluster: Cluster) -> None:
+    async def execute_drain(cluster: Cluster) -> None:
         registered = [node for node in nodes if node in seen.nodes]
         if stop is not None:
-            for node in seen.running.intersection(nodes):
-                await stop.check(cluster, seen.nodes[node])
+            for node in seen.running_nodes.intersection(nodes):
+                await stop.check_by_dry_run(cluster, seen.nodes[node])
         for node in registered:
             # An older release refuses the setting. A lost node must be replaced all the same.
-            with contextlib.suppress(*(() if node in seen.running else (InvalidConfigError, InvalidRequestError))):
-                await alter_broker(cluster, node, [(CORDONED, SET, "*")])
-        with resumable(lambda: RESUME):
-            await Mover(cluster, pace, job.wait_s).reach(goal)
+            with contextlib.suppress(
+                *(() if node in seen.running_nodes else (InvalidConfigError, InvalidRequestError))
+            ):
+                await alter_broker_configs(cluster, node, [(CORDONED, SET, "*")])
+        with print_resume_hint_on_error(lambda: RESUME):
+            await Mover(cluster, pace, job.wait_s).reach_goal(goal)
             if stop is not None:
                 for node in registered:
-                    await _remove(cluster, node, stop, job.wait_s)
+                    await _stop_and_unregister(cluster, node, stop, job.wait_s)
 
-    if job.agreed(f"Drain {named(nodes)}?" if stop is None else f"Drain, stop and unregister {named(nodes)}?"):
-        job.ask(work)
+    if job.confirm_unless_dry_run(
+        f"Drain {format_nodes(nodes)}?" if stop is None else f"Drain, stop and unregister {format_nodes(nodes)}?"
+    ):
+        job.run_with_cluster(execute_drain)
         if plan.votes:
-            note("the voters have changed: update cluster.voters in the nodes' files")
+            print_err("the voters have changed: update cluster.voters in the nodes' files")
     if kept := [node for node in nodes if node in seen.voters and (node, False) not in plan.votes]:
-        note(f"warning: the metadata quorum still needs {named(kept)}, because no other node can take the vote")
-    job.report(f"{'drained' if stop is None else 'decommissioned'} {named(nodes)}", _as_object(plan))
+        print_err(
+            f"warning: the metadata quorum still needs {format_nodes(kept)}, because no other node can take the vote"
+        )
+    job.print_result(f"{'drained' if stop is None else 'decommissioned'} {format_nodes(nodes)}", _plan_to_dict(plan))
 
 
-async def _remove(cluster: Cluster, node: int, stop: Switch, wait_s: float) -> None:
+async def _stop_and_unregister(cluster: Cluster, node: int, stop: Switch, wait_s: float) -> None:
     """Stops the node and unregisters it. A running node would register again."""
     operations = Operations(cluster)
 
-    async def running() -> str:
-        nodes = (await operations.describe()).nodes
+    async def check_node_stopped() -> str:
+        nodes = (await operations.describe_cluster()).nodes
         return f"node {node} still runs" if any(other.node == node and not other.fenced for other in nodes) else ""
 
     async def unregister() -> str:
@@ -94,39 +104,39 @@ async def _remove(cluster: Cluster, node: int, stop: Switch, wait_s: float) -> N
             await operations.unregister(node)
         return ""
 
-    for described in (await operations.describe()).nodes:
+    for described in (await operations.describe_cluster()).nodes:
         if described.node == node and not described.fenced:
-            note(f"stopping node {node}")
-            await stop.press(cluster, described)
-    await until(running, wait_s)
-    await until(unregister, wait_s)
+            print_err(f"stopping node {node}")
+            await stop.stop_or_restart(cluster, described)
+    await poll_until_done(check_node_stopped, wait_s)
+    await poll_until_done(unregister, wait_s)
 
 
 async def undrain(cluster: Cluster, nodes: Sequence[int]) -> None:
     """``cluster undrain``."""
-    (await survey(cluster)).check_known(nodes)
+    (await survey_cluster(cluster)).check_nodes_known(nodes)
     for node in nodes:
-        await alter_broker(cluster, node, [(CORDONED, DELETE, None)])
+        await alter_broker_configs(cluster, node, [(CORDONED, DELETE, None)])
 
 
-def _show(job: Job, seen: Survey, plan: Plan) -> None:
+def _print_plan(job: Job, seen: Survey, plan: Plan) -> None:
     racks = seen.racks
-    if narrower := sum(racks_of(move.after, racks) < racks_of(move.before, racks) for move in plan.moves):
-        note(f"warning: {count(narrower, 'partition')} will be on fewer racks than now")
+    if narrower := sum(count_racks(move.after, racks) < count_racks(move.before, racks) for move in plan.moves):
+        print_err(f"warning: {format_count(narrower, 'partition')} will be on fewer racks than now")
     if job.output == "json":
         return
     if plan.moves:
-        _show_shares(seen, plan)
-    copies = sum(move.copies for move in plan.moves)
-    say(f"{count(len(plan.moves), 'partition')} to move, {count(copies, 'replica')} to copy")
+        _print_replica_distribution(seen, plan)
+    copies = sum(move.new_replica_count for move in plan.moves)
+    print_out(f"{format_count(len(plan.moves), 'partition')} to move, {format_count(copies, 'replica')} to copy")
     if plan.votes:
         voters = sorted(set(seen.voters) ^ {node for node, _ in plan.votes})
-        say(f"voters: {listed(seen.voters)} -> {listed(voters)}")
+        print_out(f"voters: {join_node_ids(seen.voters)} -> {join_node_ids(voters)}")
 
 
-def _show_shares(seen: Survey, plan: Plan) -> None:
-    before = {**seen.layout, **{where: reassignment.before for where, reassignment in seen.under_way.items()}}
-    after = {**seen.layout, **{move.where: move.after for move in plan.moves}}
+def _print_replica_distribution(seen: Survey, plan: Plan) -> None:
+    before = {**seen.target_replicas, **{where: reassignment.before for where, reassignment in seen.under_way.items()}}
+    after = {**seen.target_replicas, **{move.where: move.after for move in plan.moves}}
     held = [Counter(node for replicas in layout.values() for node in replicas) for layout in (before, after)]
     led = [Counter(replicas[0] for replicas in layout.values()) for layout in (before, after)]
     rows = [
@@ -136,7 +146,7 @@ def _show_shares(seen: Survey, plan: Plan) -> None:
     print_table(["node", "rack", "replicas", "leads"], rows)
 
 
-def _as_object(plan: Plan) -> dict[str, object]:
+def _plan_to_dict(plan: Plan) -> dict[str, object]:
     return {
         "moves": [
             {"topic": where.topic, "partition": where.partition, "before": before, "after": after}

@@ -25,7 +25,7 @@ class Move(NamedTuple):
     after: tuple[int, ...]
 
     @property
-    def copies(self) -> int:
+    def new_replica_count(self) -> int:
         """How many nodes must copy the partition."""
         return len(set(self.after) - set(self.before))
 
@@ -34,7 +34,7 @@ class NoRoomError(Exception):
     """Too few nodes are left for a partition's replicas."""
 
 
-def vacate(
+def vacate_nodes(
     layout: Layout, racks: Racks, takers: Collection[int], leaving: Collection[int], heir: int | None = None
 ) -> list[Move]:
     """Move only the replicas of the ``leaving`` nodes. ``heir`` gets all that it can hold. Raises NoRoomError."""
@@ -49,7 +49,9 @@ def vacate(
                     f"{where.topic}-{where.partition} has a replication factor of {len(replicas)}, "
                     f"and no other running node can take its replica from node {node}"
                 )
-            board.swap(where, node, heir if heir is not None and heir in free else board.best(free, staying))
+            board.move_replica(
+                where, node, heir if heir is not None and heir in free else board.best_target_node(free, staying)
+            )
     return board.moves()
 
 
@@ -60,13 +62,15 @@ def rebalance(layout: Layout, racks: Racks, takers: Collection[int], onto: int |
     """
     board, receivers = _Board(layout, racks), takers if onto is None else [onto]
     for where in sorted(layout):
-        board.spread(where, takers, receivers)
-    _level(board.held, takers, receivers, board.may_swap, board.swap)
-    _level(board.led, takers, receivers, lambda where, _, node: node in board.layout[where], board.prefer)
+        board.spread_across_racks(where, takers, receivers)
+    _balance_counts(board.held, takers, receivers, board.can_move_replica, board.move_replica)
+    _balance_counts(
+        board.led, takers, receivers, lambda where, _, node: node in board.layout[where], board.set_preferred_leader
+    )
     return board.moves()
 
 
-def next_vote(
+def choose_next_voter(
     voters: Collection[int], racks: Racks, takers: Collection[int], leaving: Collection[int], heir: int | None = None
 ) -> int | None:
     """The node that gets a vote before the next leaving voter loses its vote; None if no node should or can.
@@ -78,10 +82,10 @@ def next_vote(
         return heir
     if len(voters) % 2 == 0 or not free:
         return None
-    return _Board({}, racks).best(free, [node for node in voters if node not in leaving])
+    return _Board({}, racks).best_target_node(free, [node for node in voters if node not in leaving])
 
 
-def racks_of(nodes: Collection[int], racks: Racks) -> int:
+def count_racks(nodes: Collection[int], racks: Racks) -> int:
     """On how many racks these nodes are. A node without a rack counts as a rack of its own."""
     return len({racks.get(node) or node for node in nodes})
 
@@ -102,7 +106,7 @@ class _Shares:
         self.count[giver] -= 1
         self.add(where, taker)
 
-    def offers(self, giver: int, taker: int) -> Iterator[TopicPartition]:
+    def move_candidates(self, giver: int, taker: int) -> Iterator[TopicPartition]:
         """The giver's partitions. The topic with the largest surplus comes first, so each topic is spread too."""
         mine, theirs = self.of[giver], self.of[taker]
         topics = [(len(theirs[topic]) - len(numbers), topic) for topic, numbers in mine.items() if numbers]
@@ -136,47 +140,49 @@ class _Board:
         found = (Move(where, self._before[where], after) for where, after in sorted(self.layout.items()))
         return [move for move in found if move.before != move.after]
 
-    def swap(self, where: TopicPartition, giver: int, taker: int) -> None:
+    def move_replica(self, where: TopicPartition, giver: int, taker: int) -> None:
         if self.layout[where][0] == giver:
             self.led.move(where, giver, taker)
         self.held.move(where, giver, taker)
         self.layout[where] = tuple(taker if node == giver else node for node in self.layout[where])
 
-    def prefer(self, where: TopicPartition, giver: int, taker: int) -> None:
+    def set_preferred_leader(self, where: TopicPartition, giver: int, taker: int) -> None:
         self.led.move(where, giver, taker)
         self.layout[where] = (taker, *(node for node in self.layout[where] if node != taker))
 
-    def may_swap(self, where: TopicPartition, giver: int, taker: int) -> bool:
+    def can_move_replica(self, where: TopicPartition, giver: int, taker: int) -> bool:
         others = [node for node in self.layout[where] if node != giver]
-        return taker not in others and self._crowd(taker, others) <= self._crowd(giver, others)
+        return taker not in others and self._count_on_same_rack(taker, others) <= self._count_on_same_rack(
+            giver, others
+        )
 
-    def best(self, free: Sequence[int], others: Sequence[int]) -> int:
+    def best_target_node(self, free: Sequence[int], others: Sequence[int]) -> int:
         """The node on the rack with the fewest of ``others``, and then with the fewest replicas."""
-        return min(free, key=lambda node: (self._crowd(node, others), self.held.count[node], node))
+        return min(free, key=lambda node: (self._count_on_same_rack(node, others), self.held.count[node], node))
 
-    def spread(self, where: TopicPartition, givers: Collection[int], takers: Collection[int]) -> None:
+    def spread_across_racks(self, where: TopicPartition, givers: Collection[int], takers: Collection[int]) -> None:
         """Move replicas that share a rack, as long as another rack has fewer."""
-        while racks_of(replicas := self.layout[where], self._racks) < len(replicas):
+        while count_racks(replicas := self.layout[where], self._racks) < len(replicas):
             free = [node for node in takers if node not in replicas]
             movable = [
-                (self._crowd(replica, replicas), self.held.count[replica], replica)
+                (self._count_on_same_rack(replica, replicas), self.held.count[replica], replica)
                 for replica in replicas
                 if replica in givers
             ]
             if not free or not movable:
                 return
-            (crowd, _, giver), taker = max(movable), self.best(free, replicas)
-            if crowd - self._crowd(taker, replicas) < 2:
+            (crowd, _, giver), taker = max(movable), self.best_target_node(free, replicas)
+            if crowd - self._count_on_same_rack(taker, replicas) < 2:
                 return
-            self.swap(where, giver, taker)
+            self.move_replica(where, giver, taker)
 
-    def _crowd(self, node: int, others: Sequence[int]) -> int:
+    def _count_on_same_rack(self, node: int, others: Sequence[int]) -> int:
         """How many of ``others`` are on the node's rack."""
         rack = self._racks.get(node)
         return sum(self._racks.get(other) == rack for other in others) if rack else 0
 
 
-def _level(
+def _balance_counts(
     shares: _Shares,
     givers: Collection[int],
     takers: Collection[int],
@@ -187,20 +193,20 @@ def _level(
     offers: dict[tuple[int, int], Iterator[TopicPartition]] = {}
     count = shares.count
 
-    def step() -> bool:
+    def move_one_partition() -> bool:
         fullest = sorted(givers, key=lambda node: (-count[node], node))
         for taker in sorted(takers, key=lambda node: (count[node], node)):
             for giver in (node for node in fullest if count[node] - count[taker] > 1):
                 if (giver, taker) not in offers:
-                    offers[giver, taker] = shares.offers(giver, taker)
+                    offers[giver, taker] = shares.move_candidates(giver, taker)
                 for where in offers[giver, taker]:
                     if allowed(where, giver, taker):
                         move(where, giver, taker)
                         return True
         return False
 
-    while step():
-        while step():
+    while move_one_partition():
+        while move_one_partition():
             pass
         # The moves may have made offers possible that were passed over.
         offers.clear()

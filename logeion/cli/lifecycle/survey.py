@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import Collection, Iterable
 from typing import NamedTuple, cast
 
-from logeion.cli.kit.common import NOT_AUTHORISED, NOT_FOUND, CliError, count
-from logeion.cli.kit.hints import again
+from logeion.cli.kit.common import NOT_AUTHORISED, NOT_FOUND, CliError, format_count
+from logeion.cli.kit.hints import format_cli_command
 from logeion.client.admin.admin import TOPIC_RESOURCE, Admin
-from logeion.client.admin.departures import again_if_a_broker_leaves
+from logeion.client.admin.departures import retry_if_broker_leaves
 from logeion.client.admin.operations import NodeState, Operations, PartitionState, Reassignment
 from logeion.client.net.cluster import Cluster
-from logeion.client.permissions import name_permission
+from logeion.client.permissions import add_missing_permission
 from logeion.client.positions import TopicPartition
 from logeion.errors import KafkaError, UnsupportedVersionError
 from logeion.wire.apis import ListConfigResourcesRequest, ListConfigResourcesResponse
@@ -37,7 +37,7 @@ class Survey(NamedTuple):
     controller: int
 
     @property
-    def layout(self) -> Layout:
+    def target_replicas(self) -> Layout:
         """The replicas after the reassignments under way."""
         moving = self.under_way
         return {
@@ -50,42 +50,44 @@ class Survey(NamedTuple):
         return {node: state.rack for node, state in self.nodes.items()}
 
     @property
-    def running(self) -> set[int]:
+    def running_nodes(self) -> set[int]:
         """The nodes that are not fenced."""
         return {node for node, state in self.nodes.items() if not state.fenced}
 
     @property
-    def takers(self) -> set[int]:
+    def assignable_nodes(self) -> set[int]:
         """The nodes that may get replicas."""
-        return self.running - self.cordoned
+        return self.running_nodes - self.cordoned
 
-    def check_known(self, nodes: Iterable[int]) -> None:
+    def check_nodes_known(self, nodes: Iterable[int]) -> None:
         """Raises CliError for a node that has no registration, no vote and no replica."""
         for node in set(nodes) - {*self.nodes, *self.voters}:
             if not any(node in partition.replicas for partition in self.partitions.values()):
-                raise CliError(f"there is no node {node}", f"the nodes are {listed(self.nodes)}", NOT_FOUND)
+                raise CliError(f"there is no node {node}", f"the nodes are {join_node_ids(self.nodes)}", NOT_FOUND)
 
     def check_running(self, node: int) -> None:
         """Raises CliError unless the node runs."""
-        self.check_known([node])
-        if node not in self.running:
+        self.check_nodes_known([node])
+        if node not in self.running_nodes:
             raise CliError(f"node {node} does not run", "start the node first")
 
-    def check_taker(self, node: int) -> None:
+    def check_assignable(self, node: int) -> None:
         """Raises CliError unless the node may get replicas."""
         self.check_running(node)
         if node in self.cordoned:
-            raise CliError(f"node {node} is drained", f"`{again(f'cluster undrain {node}')}` lets it take replicas")
+            raise CliError(
+                f"node {node} is drained", f"`{format_cli_command(f'cluster undrain {node}')}` lets it take replicas"
+            )
 
 
-def listed(nodes: Iterable[int]) -> str:
+def join_node_ids(nodes: Iterable[int]) -> str:
     """``1,2,3``."""
     return ",".join(map(str, nodes))
 
 
-def named(nodes: Collection[int]) -> str:
+def format_nodes(nodes: Collection[int]) -> str:
     """``node 1``, ``nodes 1,2``."""
-    return f"{'node' if len(nodes) == 1 else 'nodes'} {listed(nodes)}"
+    return f"{'node' if len(nodes) == 1 else 'nodes'} {join_node_ids(nodes)}"
 
 
 def as_moves(reassignments: Iterable[Reassignment]) -> dict[TopicPartition, Move]:
@@ -101,48 +103,49 @@ def as_moves(reassignments: Iterable[Reassignment]) -> dict[TopicPartition, Move
     return {move.where: move for move in moves}
 
 
-async def setting(cluster: Cluster, node: int, key: str) -> str:
+async def fetch_node_setting(cluster: Cluster, node: int, key: str) -> str:
     """A running node's setting; empty if the node's release does not have it."""
     return "".join(config.value or "" for config in await Admin(cluster).broker_configs(node, [key]))
 
 
-async def known_as_cordoned(cluster: Cluster) -> dict[int, bool]:
+async def fetch_cordon_states(cluster: Cluster) -> dict[int, bool]:
     """Whether each node is cordoned, without the nodes that are silent. This is for showing, not for plans."""
 
-    async def ask(node: int) -> str:
+    async def fetch_cordon_setting(node: int) -> str:
         async with asyncio.timeout(cluster.connect_timeout_s):
-            return await setting(cluster, node, CORDONED)
+            return await fetch_node_setting(cluster, node, CORDONED)
 
     nodes = list(cluster.metadata.brokers)
-    marks = await asyncio.gather(*map(ask, nodes), return_exceptions=True)
+    marks = await asyncio.gather(*map(fetch_cordon_setting, nodes), return_exceptions=True)
     # A node that refuses to tell, for lack of a right, runs.
     answers = {node: mark for node, mark in zip(nodes, marks, strict=True) if isinstance(mark, str | KafkaError)}
     return {node: isinstance(mark, str) and bool(mark) for node, mark in answers.items()}
 
 
-async def survey(cluster: Cluster) -> Survey:
+async def survey_cluster(cluster: Cluster) -> Survey:
     """Raises CliError if the user may not see all topics: a plan would leave their replicas behind."""
-    return await again_if_a_broker_leaves(cluster, lambda: _survey(cluster))
+    return await retry_if_broker_leaves(cluster, lambda: _survey_cluster_once(cluster))
 
 
-async def _survey(cluster: Cluster) -> Survey:
-    quorum = await cluster.retrying(Operations(cluster).quorum, what="the metadata quorum")
+async def _survey_cluster_once(cluster: Cluster) -> Survey:
+    quorum = await cluster.retrying(Operations(cluster).describe_quorum, what="the metadata quorum")
     await cluster.refresh(())
     # One node answers everything. Two nodes could disagree about whether a reassignment has ended.
     asked = min(cluster.metadata.brokers, key=lambda node: node != quorum.leader, default=None)
     operations = Operations(cluster, asked)
-    nodes = {node.node: node for node in (await operations.describe()).nodes}
+    nodes = {node.node: node for node in (await operations.describe_cluster()).nodes}
     topics = await list_all_topics(cluster, asked)
-    under_way = as_moves(await operations.reassignments())
+    under_way = as_moves(await operations.list_reassignments())
     partitions = {
-        TopicPartition(partition.topic, partition.partition): partition for partition in await operations.partitions()
+        TopicPartition(partition.topic, partition.partition): partition
+        for partition in await operations.describe_partitions()
     }
-    under_way |= as_moves(await operations.reassignments())
+    under_way |= as_moves(await operations.list_reassignments())
     if hidden := (topics - {where.topic for where in partitions}) & await list_all_topics(cluster, asked):
         hint = "ask an administrator for `logeion acl allow USER describe --topic '*'`"
-        raise CliError(f"this user may not describe {count(len(hidden), 'topic')}", hint, NOT_AUTHORISED)
+        raise CliError(f"this user may not describe {format_count(len(hidden), 'topic')}", hint, NOT_AUTHORISED)
     running = [node for node, state in nodes.items() if not state.fenced]
-    marks = await asyncio.gather(*(setting(cluster, node, CORDONED) for node in running))
+    marks = await asyncio.gather(*(fetch_node_setting(cluster, node, CORDONED) for node in running))
     cordoned = {node for node, mark in zip(running, marks, strict=True) if mark}
     under_way = {where: reassignment for where, reassignment in under_way.items() if where in partitions}
     return Survey(nodes, cordoned, partitions, under_way, sorted(voter.node for voter in quorum.voters), quorum.leader)
@@ -152,11 +155,13 @@ async def list_all_topics(cluster: Cluster, node: int | None) -> set[str]:
     """The topics, also those that ACLs hide from Metadata."""
     request = ListConfigResourcesRequest(resource_types=[TOPIC_RESOURCE])
     try:
-        if node is None or not (await cluster.connection(node)).version_of(LIST_CONFIG_RESOURCES):
+        if node is None or not (await cluster.connection(node)).negotiated_version(LIST_CONFIG_RESOURCES):
             return set()
     except UnsupportedVersionError:
         return set()
     answer = cast(ListConfigResourcesResponse, await cluster.call(LIST_CONFIG_RESOURCES, request, node=node))
     if answer.error_code:
-        raise name_permission(for_code(answer.error_code)("the cluster refuses to list all topics"), "DESCRIBE_CONFIGS")
+        raise add_missing_permission(
+            for_code(answer.error_code)("the cluster refuses to list all topics"), "DESCRIBE_CONFIGS"
+        )
     return {resource.resource_name for resource in answer.config_resources}

@@ -11,8 +11,8 @@ import click
 
 from logeion.cli.kit.common import NOT_FOUND, TIMEOUT, CliError
 from logeion.cli.kit.steering import AnyNode
-from logeion.cli.kit.terminal import note
-from logeion.client.admin.departures import again_if_a_broker_leaves
+from logeion.cli.kit.terminal import print_err
+from logeion.client.admin.departures import retry_if_broker_leaves
 from logeion.client.admin.operations import NodeState, Operations
 from logeion.client.net.cluster import Cluster
 from logeion.console.steering import NodeOrder
@@ -25,19 +25,19 @@ class Switch:
     def __init__(self, command: str | None, wait_s: float, *, restart: bool) -> None:
         self._command, self._wait_s, self._restart = command, wait_s, restart
 
-    async def check(self, cluster: Cluster, node: NodeState) -> None:
+    async def check_by_dry_run(self, cluster: Cluster, node: NodeState) -> None:
         """Finds out early whether the node would take the order."""
         if self._command is None:
-            await self._order(cluster, node, dry_run=True)
+            await self._send_stop_request(cluster, node, dry_run=True)
 
-    async def press(self, cluster: Cluster, node: NodeState) -> None:
+    async def stop_or_restart(self, cluster: Cluster, node: NodeState) -> None:
         """Gives the order. The node may still run afterwards."""
         if self._command is None:
-            await self._order(cluster, node, dry_run=False)
+            await self._send_stop_request(cluster, node, dry_run=False)
         else:
-            await self._run(filled_in(self._command, node))
+            await self._run_shell_command(fill_command_template(self._command, node))
 
-    async def _order(self, cluster: Cluster, node: NodeState, *, dry_run: bool) -> None:
+    async def _send_stop_request(self, cluster: Cluster, node: NodeState, *, dry_run: bool) -> None:
         order = NodeOrder(node=node.node, restart=self._restart, dry_run=dry_run)
         context = click.get_current_context()
         await cluster.refresh(())
@@ -50,15 +50,15 @@ class Switch:
         try:
             await asyncio.to_thread(post)
         except CliError as error:
-            if not self._restart and await _has_ended(cluster, node.node):
-                note(f"node {node.node} did not take the command to stop, and is fenced now: {error.message}")
+            if not self._restart and await _has_node_stopped(cluster, node.node):
+                print_err(f"node {node.node} did not take the command to stop, and is fenced now: {error.message}")
                 return
             verb = "restart" if self._restart else "stop"
             own = f"give your own command: --run 'ssh {{host}} sudo systemctl {verb} logeion'"
             hint = f"{error.hint}; or {own}" if error.hint and error.exit_code != NOT_FOUND else own
             raise CliError(f"cannot {verb} node {order.node}: {error.message}", hint, error.exit_code) from error
 
-    async def _run(self, line: str) -> None:
+    async def _run_shell_command(self, line: str) -> None:
         # Standard output is kept for the result, which may be JSON.
         process = await asyncio.create_subprocess_shell(line, stdout=sys.__stderr__)
         try:
@@ -75,21 +75,21 @@ class Switch:
             raise CliError(f"`{line}` ended with exit code {code}", "correct the cause, and check that the node runs")
 
 
-async def _has_ended(cluster: Cluster, node: int) -> bool:
+async def _has_node_stopped(cluster: Cluster, node: int) -> bool:
     """Whether the node is fenced. If it does not answer, waits for that until the cluster's deadline."""
 
-    async def fenced() -> bool:
+    async def is_fenced() -> bool:
         if node in cluster.metadata.brokers:
-            await Operations(cluster, node).features()
+            await Operations(cluster, node).describe_features()
         return node not in cluster.metadata.brokers
 
     try:
-        return await again_if_a_broker_leaves(cluster, fenced)
+        return await retry_if_broker_leaves(cluster, is_fenced)
     except LogeionError:
         return False
 
 
-def filled_in(command: str, node: NodeState) -> str:
+def fill_command_template(command: str, node: NodeState) -> str:
     """The command for this node. The host's name comes from the network, so it must mean nothing to a shell."""
     if "{host}" in command and not re.fullmatch(r"[\w:][\w.:%-]*", node.host, re.ASCII):
         raise CliError(f"node {node.node} advertises {node.host!r}, which is no host name", "use {node} in --run")

@@ -6,8 +6,8 @@ import os
 
 import click
 
-from logeion.cli.kit.common import CliError, check_system
-from logeion.cli.kit.terminal import say
+from logeion.cli.kit.common import CliError, check_platform_supported
+from logeion.cli.kit.terminal import print_out
 
 
 @click.command()
@@ -20,18 +20,18 @@ def compile() -> None:
     CC, CFLAGS and LDFLAGS are honoured. The newest 16 results are cached in logeion/builds below XDG_CACHE_HOME or
     ~/.cache; you may delete them. `pip uninstall` leaves the compiled files behind.
     """
-    check_system()
+    check_platform_supported()
     from logeion import builds
     from logeion.builds import compiler
 
     if compiler.is_up_to_date(builds.PACKAGE):
-        say(f"{builds.PACKAGE} is compiled already")
+        print_out(f"{builds.PACKAGE} is compiled already")
     else:
         os.nice(10)  # running nodes come first
         try:
             compiler.build(builds.PACKAGE, fetch=True)
         except builds.BuildError as error:
             raise CliError(f"cannot compile: {error}") from None
-        say(f"compiled {builds.PACKAGE}; restart running nodes to use it")
+        print_out(f"compiled {builds.PACKAGE}; restart running nodes to use it")
     if os.environ.get(builds.VARIABLE) == "plain":
-        say(f"nodes run plain while {builds.VARIABLE}=plain is set")
+        print_out(f"nodes run plain while {builds.VARIABLE}=plain is set")

@@ -37,21 +37,23 @@ def show(origin: bool, file: Path | None, output: str) -> None:
         for key, value in settings.items()
     ]
     if output == "json":
-        print_json([_object(name, value, came_from if origin else None) for name, value, came_from in rows])
+        print_json([_setting_to_dict(name, value, came_from if origin else None) for name, value, came_from in rows])
     elif origin:
-        print_table(["setting", "value", "origin"], [(name, _text(value), where) for name, value, where in rows])
+        print_table(
+            ["setting", "value", "origin"], [(name, _format_value(value), where) for name, value, where in rows]
+        )
     else:
-        print_table(["setting", "value"], [(name, _text(value)) for name, value, _ in rows])
+        print_table(["setting", "value"], [(name, _format_value(value)) for name, value, _ in rows])
 
 
-def _object(name: str, value: Any, came_from: str | None) -> dict[str, Any]:
+def _setting_to_dict(name: str, value: Any, came_from: str | None) -> dict[str, Any]:
     shown = {"setting": name, "value": value}
     if came_from is not None:
         shown["origin"] = came_from
     return shown
 
 
-def _text(value: Any) -> str | None:
+def _format_value(value: Any) -> str | None:
     """The value as it would be written in the environment; None if it is not set."""
     if isinstance(value, bool):
         return "true" if value else "false"

@@ -16,10 +16,10 @@ from pathlib import Path
 import click
 
 from logeion.cli.kit.admin_http import AdminNode, find_nodes
-from logeion.cli.kit.common import NO_CONNECTION, TIMEOUT, CliError, connection_options, count, size_text
+from logeion.cli.kit.common import NO_CONNECTION, TIMEOUT, CliError, connection_options, format_count, format_size
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.terminal import note, say
-from logeion.cli.node.doctor import findings
+from logeion.cli.kit.terminal import print_err, print_out
+from logeion.cli.node.doctor import run_checks
 
 OF_CLUSTER = {"tree.json": "/api/tree", "faults.json": "/api/chaos", "metrics.txt": "/metrics/cluster"}
 OF_NODE = {
@@ -51,21 +51,21 @@ def bundle(file: Path | None, bootstrap: str, timeout_s: float) -> None:
     missing: list[str] = []
     try:
         with zipfile.ZipFile(file, "x", zipfile.ZIP_DEFLATED) as archive:
-            for name, content in _contents(bootstrap, timeout_s, missing):
+            for name, content in _collect_bundle_files(bootstrap, timeout_s, missing):
                 archive.writestr(name, content)
             if missing:
                 archive.writestr("missing.txt", "\n".join(missing))
     except OSError as cause:
         raise CliError(f"cannot write {file}: {cause.strerror}", "name another file") from cause
     for line in missing:
-        note(f"missing: {line}")
-    say(f"wrote {file}: {count(len(archive.namelist()), 'file')}, {size_text(file.stat().st_size)}")
+        print_err(f"missing: {line}")
+    print_out(f"wrote {file}: {format_count(len(archive.namelist()), 'file')}, {format_size(file.stat().st_size)}")
 
 
-def _contents(bootstrap: str, timeout_s: float, missing: list[str]) -> Iterator[tuple[str, str | bytes]]:
+def _collect_bundle_files(bootstrap: str, timeout_s: float, missing: list[str]) -> Iterator[tuple[str, str | bytes]]:
     yield "packages.txt", "".join(f"{name}=={importlib.metadata.version(name)}\n" for name in PACKAGES)
     # The error about a wrong setting may quote its value.
-    found = [finding._asdict() for finding in findings(None, bootstrap, timeout_s) if finding.check != "settings"]
+    found = [finding._asdict() for finding in run_checks(None, bootstrap, timeout_s) if finding.check != "settings"]
     yield "doctor.json", json.dumps(found, indent=2)
     try:
         nodes = find_nodes(bootstrap, timeout_s)
@@ -74,14 +74,16 @@ def _contents(bootstrap: str, timeout_s: float, missing: list[str]) -> Iterator[
         return
     answering = None
     for node in nodes:
-        for entry in _answers(node, f"node-{node.node}", OF_NODE, missing):
+        for entry in _fetch_routes(node, f"node-{node.node}", OF_NODE, missing):
             answering = node
             yield entry
     if answering is not None:
-        yield from _answers(answering, "cluster", OF_CLUSTER, missing)
+        yield from _fetch_routes(answering, "cluster", OF_CLUSTER, missing)
 
 
-def _answers(node: AdminNode, folder: str, routes: dict[str, str], missing: list[str]) -> Iterator[tuple[str, bytes]]:
+def _fetch_routes(
+    node: AdminNode, folder: str, routes: dict[str, str], missing: list[str]
+) -> Iterator[tuple[str, bytes]]:
     for name, path in routes.items():
         try:
             yield f"{folder}/{name}", node.request(path.format(node=node.node))

@@ -56,21 +56,21 @@ KILL_WITHIN_S = 10.0
 )
 def demo(lines: int | None, flush: str, kill: str) -> None:
     """Publish Python's standard library to three nodes, kill a leader half way, and count what is lost."""
-    signal.signal(signal.SIGTERM, _interrupt)
+    signal.signal(signal.SIGTERM, _raise_keyboard_interrupt)
     from logeion import builds
     from logeion.errors import LogeionError
 
-    library = read_library(lines)
+    library = read_stdlib_lines(lines)
     with tempfile.TemporaryDirectory(prefix="logeion-demo-") as folder:
-        with running_nodes(Path(folder)) as details:
+        with run_local_cluster(Path(folder)) as details:
             nodes = {node["node"]: node["pid"] for node in details}
             bootstrap = ",".join(node["listeners"][0] for node in details)
-            click.echo(f"{NODES} nodes ready at {bootstrap}, data in {folder}, build: {builds.describe()}")
+            click.echo(f"{NODES} nodes ready at {bootstrap}, data in {folder}, build: {builds.describe_build()}")
             try:
                 report = asyncio.run(Demo(library, bootstrap, flush, nodes if kill == "node" else {}).run())
             except LogeionError as error:
                 raise as_cli_error(error) from error
-    for line in report.lines():
+    for line in report.format_lines():
         click.echo(line)
     if report.lost or report.doubled or report.misplaced:
         raise CliError(
@@ -80,27 +80,27 @@ def demo(lines: int | None, flush: str, kill: str) -> None:
 
 
 @contextlib.contextmanager
-def running_nodes(folder: Path) -> Iterator[list[dict[str, Any]]]:
+def run_local_cluster(folder: Path) -> Iterator[list[dict[str, Any]]]:
     """Runs ``logeion up`` in a child process. Yields the details of each node. Raises CliError."""
-    from logeion.launcher import Launcher, await_end
+    from logeion.launcher import Launcher, wait_or_kill
 
     launcher = Launcher(folder, log="up.log")
     # A session of its own keeps Ctrl-C from the nodes: this process receives it and shuts them down.
-    launcher.launch(launcher.up("-n", str(NODES)), start_new_session=True)
+    launcher.launch(launcher.up_command("-n", str(NODES)), start_new_session=True)
     try:
         if not launcher.await_ready(READY_S):
-            last = " | ".join(launcher.tail(3).splitlines())
+            last = " | ".join(launcher.log_tail(3).splitlines())
             raise CliError(f"the broker did not become ready: {last}", f"see {launcher.log}")
-        yield launcher.read_details()["nodes"]
+        yield launcher.read_node_details()["nodes"]
     finally:
-        await_end(launcher.process, STOP_S, launcher.terminate())
+        wait_or_kill(launcher.process, STOP_S, launcher.terminate())
 
 
-def _interrupt(number: int, frame: FrameType | None) -> None:
+def _raise_keyboard_interrupt(number: int, frame: FrameType | None) -> None:
     raise KeyboardInterrupt
 
 
-def read_library(limit: int | None) -> dict[bytes, list[bytes]]:
+def read_stdlib_lines(limit: int | None) -> dict[bytes, list[bytes]]:
     """Module path -> its lines, without their newlines. Stops after the module that reaches ``limit`` lines."""
     root = Path(sysconfig.get_path("stdlib"))
     library: dict[bytes, list[bytes]] = {}
@@ -129,7 +129,7 @@ class DemoReport:
         self.killed = ""
         self.lost = self.doubled = self.misplaced = 0
 
-    def lines(self) -> Iterator[str]:
+    def format_lines(self) -> Iterator[str]:
         """The report as text."""
         yield (
             f"published {self.records:,} records in {self.published_s:.1f} s: "
@@ -176,7 +176,7 @@ class Demo:
                 from logeion.client import Start
 
                 await consumer.assign(TOPIC, Start("start"), to_end=True)
-                await self._read(consumer)
+                await self._read_back_and_compare(consumer)
         return self.report
 
     async def _publish(self, producer: Producer) -> None:
@@ -185,11 +185,11 @@ class Demo:
         await producer.prepare(TOPIC)
         loop = asyncio.get_running_loop()
         # Asked for beforehand: with few records, all could be published before the answer arrives.
-        leaders = await self._leaders()
+        leaders = await self._find_leader_processes()
         started = loop.time()
         sent = 0
         with _progress("publish", self.total) as advance:
-            for handful in _interleaved(self.library):
+            for handful in _interleave_modules(self.library):
                 for number, (key, line) in enumerate(handful):
                     try:
                         delivery = producer.send_nowait(TOPIC, line, key)
@@ -198,10 +198,10 @@ class Demo:
                         delivery = producer.send_nowait(TOPIC, line, key)
                     sent += 1
                     if number & 63 == 0:
-                        delivery.add_done_callback(self._acked)
+                        delivery.add_done_callback(self._on_delivery)
                 # The records just handed over are not acknowledged yet, because nothing was awaited since.
-                if not self.victims and sent >= self.total // 2 and not self._kill(leaders, handful[0][0]):
-                    leaders = await self._leaders()
+                if not self.victims and sent >= self.total // 2 and not self._kill_leader(leaders, handful[0][0]):
+                    leaders = await self._find_leader_processes()
                 advance(len(handful))
                 await asyncio.sleep(0)
             await producer.flush()
@@ -212,16 +212,16 @@ class Demo:
         self.report.published_s = loop.time() - started
         if self.errors:
             raise self.errors[0]
-        self.report.pause_s = self._pause()
+        self.report.pause_s = self._longest_ack_gap()
 
-    def _acked(self, delivery: Delivery) -> None:
+    def _on_delivery(self, delivery: Delivery) -> None:
         error = delivery.exception()
         if error is not None:
             self.errors.append(error)
         else:
             self.acks[delivery.result().partition].append(asyncio.get_running_loop().time())
 
-    def _pause(self) -> float:
+    def _longest_ack_gap(self) -> float:
         """The longest time after the kill without an acknowledgement from a partition whose leader was killed."""
         pause = 0.0
         for partition in self.victims:
@@ -229,7 +229,7 @@ class Demo:
             pause = max(pause, *(after - before for before, after in itertools.pairwise(times)), 0.0)
         return pause
 
-    async def _leaders(self) -> dict[int, dict[str, Any]]:
+    async def _find_leader_processes(self) -> dict[int, dict[str, Any]]:
         """The leader process of each partition. Raises CliError."""
         from logeion.cli.actors.actors import fetch_actors
 
@@ -246,7 +246,7 @@ class Demo:
             await asyncio.sleep(0.05)
         raise CliError("some partitions of the topic have no leader process", "see `logeion actors`")
 
-    def _kill(self, leaders: dict[int, dict[str, Any]], key: bytes) -> bool:
+    def _kill_leader(self, leaders: dict[int, dict[str, Any]], key: bytes) -> bool:
         """Kills the leader of this key's partition, or its node. Returns False if that process has already ended.
 
         That happens if the leader has moved since ``leaders`` was asked for.
@@ -273,7 +273,7 @@ class Demo:
         self.report.killed = f"{what} (pid {pid}, kill -9)"
         return True
 
-    async def _read(self, consumer: Any) -> None:
+    async def _read_back_and_compare(self, consumer: Any) -> None:
         report = self.report
         position = dict.fromkeys(self.library, 0)
         read = 0
@@ -297,7 +297,7 @@ class Demo:
         report.doubled = max(0, read - self.total)
 
 
-def _interleaved(library: dict[bytes, list[bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
+def _interleave_modules(library: dict[bytes, list[bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
     """Lists of (module, line), from many modules in turn, so that every partition is busy all the time."""
     waiting = iter(library.items())
     open_modules: list[tuple[bytes, list[bytes], int]] = []

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from logeion.actors.metadata.safety import FLUSH, MIN_ISR, RANKS, SAFETY_VERSION, named
-from logeion.actors.settings.as_typed import plain
+from logeion.actors.metadata.safety import FLUSH, MIN_ISR, RANKS, SAFETY_VERSION, format_nodes
+from logeion.actors.settings.as_typed import normalize_value
 from logeion.cli.node.diagnosis import Finding
 from logeion.log.config import TOPIC_CONFIGS
 
@@ -25,9 +25,9 @@ COMPARED = (
 TOPIC_DEFAULTS, ADOPTED = "logeion.topics.configs", "logeion.safety"
 
 
-def of_settings(described: Mapping[int, Mapping[str, str]]) -> Iterator[Finding]:
+def find_setting_differences(described: Mapping[int, Mapping[str, str]]) -> Iterator[Finding]:
     """``described`` has each node's answer to DescribeConfigs. Brokers other than Logeion's are left out."""
-    files = {node: _file(rows) for node, rows in sorted(described.items()) if TOPIC_DEFAULTS in rows}
+    files = {node: _startup_settings(rows) for node, rows in sorted(described.items()) if TOPIC_DEFAULTS in rows}
     adopted = next((rows[ADOPTED] for rows in described.values() if rows.get(ADOPTED)), "")
     if adopted:
         yield Finding("cluster", "safety", "ok", f"all nodes use {adopted}")
@@ -38,7 +38,7 @@ def of_settings(described: Mapping[int, Mapping[str, str]]) -> Iterator[Finding]
                 nodes[file[key]].append(node)
         if len(nodes) < 2:
             continue
-        values = "; ".join(f"{value or 'empty'} on {named(some)}" for value, some in nodes.items())
+        values = "; ".join(f"{value or 'empty'} on {format_nodes(some)}" for value, some in nodes.items())
         found = f"the files differ in {key}: {values}"
         advice = "give all nodes the same value, and restart those that you change"
         # A value that was set at run time may hide the difference.
@@ -49,9 +49,9 @@ def of_settings(described: Mapping[int, Mapping[str, str]]) -> Iterator[Finding]
             yield Finding("cluster", "settings", "warning", found, advice)
 
 
-def _file(rows: Mapping[str, str]) -> dict[str, str]:
+def _startup_settings(rows: Mapping[str, str]) -> dict[str, str]:
     """What a node was started with. The default of ``min.insync.replicas`` depends on the cluster."""
     given = {MIN_ISR: "not set", FLUSH: rows["logeion.storage.flush"]}
-    given |= plain("configs", dict[str, str], rows[TOPIC_DEFAULTS])
-    of_topics = {key: row.show(given.get(key, row.default)) for key, row in TOPIC_CONFIGS.items()}
+    given |= normalize_value("configs", dict[str, str], rows[TOPIC_DEFAULTS])
+    of_topics = {key: row.format_value(given.get(key, row.default)) for key, row in TOPIC_CONFIGS.items()}
     return of_topics | {key: rows[f"logeion.{key}"] for key in COMPARED if f"logeion.{key}" in rows}

@@ -21,21 +21,21 @@ from logeion.cli.kit.common import (
     CliError,
     as_cli_error,
     connection_options,
-    count,
+    format_count,
     output_option,
     print_json,
     run_client,
 )
-from logeion.cli.kit.hints import again
+from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.terminal import in_line, note, say, writing
-from logeion.cli.lifecycle.health import examine
+from logeion.cli.kit.terminal import escape_to_single_line, guard_stdout, print_err, print_out
+from logeion.cli.lifecycle.health import check_health
 from logeion.cli.node import diagnosis, differences
 from logeion.cli.node.diagnosis import Finding
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.operations import Feature, Operations
 from logeion.client.net.cluster import Cluster
-from logeion.console.host_facts import HostFacts, host_facts
+from logeion.console.host_facts import HostFacts, collect_host_facts
 from logeion.errors import ClusterAuthorizationFailedError, ConfigError, LogeionError, TopicAuthorizationFailedError
 
 HERE = "this host"
@@ -57,19 +57,23 @@ def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, time
     certificates, clocks, health, addresses, versions, and differences between the nodes' files. The exit code is 10 if
     there is a problem, and 0 if there are only warnings. For stuck consumers and failing jobs, run `logeion top`.
     """
-    found = findings(file, "" if host_only else bootstrap, timeout_s)
+    found = run_checks(file, "" if host_only else bootstrap, timeout_s)
     verdicts = [finding.verdict for finding in found]
     if output == "json":
         print_json([finding._asdict() for finding in found])
     else:
-        _show(found)
-        say(f"{count(verdicts.count('problem'), 'problem')}, {count(verdicts.count('warning'), 'warning')}")
+        _print_findings(found)
+        print_out(
+            f"{format_count(verdicts.count('problem'), 'problem')}, {format_count(verdicts.count('warning'), 'warning')}"
+        )
         if any(finding.check == "health" for finding in found):
-            note(f"Consumers are not checked: `{again('top --once')}` shows the problems of groups and queues")
+            print_err(
+                f"Consumers are not checked: `{format_cli_command('top --once')}` shows the problems of groups and queues"
+            )
     return UNHEALTHY if "problem" in verdicts else OK
 
 
-def findings(file: Path | None, bootstrap: str, timeout_s: float) -> list[Finding]:
+def run_checks(file: Path | None, bootstrap: str, timeout_s: float) -> list[Finding]:
     """The results of all checks, by host. Without ``bootstrap`` only this host is checked."""
     found = []
     try:
@@ -77,19 +81,19 @@ def findings(file: Path | None, bootstrap: str, timeout_s: float) -> list[Findin
     except ConfigError as error:
         config = Config()
         found.append(Finding(HERE, "settings", "problem", str(error), "correct this; no node starts with it"))
-    here = host_facts(config.node.data_dir, config.cert_files())
+    here = collect_host_facts(config.node.data_dir, config.cert_files())
     # The nodes of a cluster tell of their own disks. The default directory depends on where this command runs.
     is_default = config.node.data_dir == Config().node.data_dir and not os.path.exists(here.data_dir)
-    found += diagnosis.of_host(HERE, here, has_data=not (bootstrap and is_default))
+    found += diagnosis.check_host(HERE, here, has_data=not (bootstrap and is_default))
     if config.tiering.on:
-        found.append(_of_store(config))
+        found.append(_check_object_store(config))
     if bootstrap:
-        found += _of_cluster(bootstrap, timeout_s, {HERE: here.version})
+        found += _check_cluster(bootstrap, timeout_s, {HERE: here.version})
     order = list(dict.fromkeys(finding.where for finding in found))
     return sorted(found, key=lambda finding: order.index(finding.where))
 
 
-def _of_store(config: Config) -> Finding:
+def _check_object_store(config: Config) -> Finding:
     try:
         check_store(config.tiering)
     except ConfigError as error:
@@ -99,19 +103,21 @@ def _of_store(config: Config) -> Finding:
     return Finding(HERE, "store", "ok", f"{config.tiering.url} can be written and read")
 
 
-def _of_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> Iterator[Finding]:
-    async def work(cluster: Cluster) -> tuple[list[Finding], list[Feature] | None]:
+def _check_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> Iterator[Finding]:
+    async def collect_cluster_findings(cluster: Cluster) -> tuple[list[Finding], list[Feature] | None]:
         operations = Operations(cluster)
-        nodes = [node for node in (await operations.describe()).nodes if not node.fenced]
-        silent = await operations.silent(nodes)
-        found = list(diagnosis.of_addresses(nodes, silent, [address.host for address in cluster.bootstrap]))
+        nodes = [node for node in (await operations.describe_cluster()).nodes if not node.fenced]
+        silent = await operations.find_unresponsive_nodes(nodes)
+        found = list(
+            diagnosis.check_advertised_addresses(nodes, silent, [address.host for address in cluster.bootstrap])
+        )
         if nodes and len(silent) == len(nodes):
             return found, None  # the other checks would wait for these addresses
-        found += await _of_settings(cluster, [node.node for node in nodes if node.node not in silent])
-        return [*await _of_health(cluster), *found], await operations.features()
+        found += await _compare_node_settings(cluster, [node.node for node in nodes if node.node not in silent])
+        return [*await _check_cluster_health(cluster), *found], await operations.describe_features()
 
     try:
-        found, features = run_client(bootstrap, timeout_s, work)
+        found, features = run_client(bootstrap, timeout_s, collect_cluster_findings)
     except CliError as error:
         found, features = [Finding("cluster", "connection", "problem", error.message, error.hint)], None
     yield from found
@@ -119,22 +125,26 @@ def _of_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> I
         return
     try:
         for node in find_nodes(bootstrap, min(timeout_s, 5.0)):
-            yield from _of_node(node, versions)
+            yield from _check_node(node, versions)
     except CliError as error:
         yield Finding("cluster", "hosts", "warning", f"not checked: {error.message}", error.hint)
-    yield from diagnosis.of_versions(versions, features)
+    yield from diagnosis.check_versions(versions, features)
 
 
-async def _of_health(cluster: Cluster) -> list[Finding]:
+async def _check_cluster_health(cluster: Cluster) -> list[Finding]:
     try:
-        health = await examine(cluster)
+        health = await check_health(cluster)
     except (ClusterAuthorizationFailedError, TopicAuthorizationFailedError) as error:
         refusal = as_cli_error(error)
         return [Finding("cluster", "health", "warning", f"not checked: {refusal.message}", refusal.hint)]
-    return [diagnosis.of_health(health), *diagnosis.of_warnings(health), *diagnosis.of_syncs(health)]
+    return [
+        diagnosis.health_finding(health),
+        *diagnosis.warning_findings(health),
+        *diagnosis.check_fsync_latency(health),
+    ]
 
 
-async def _of_settings(cluster: Cluster, nodes: list[int]) -> list[Finding]:
+async def _compare_node_settings(cluster: Cluster, nodes: list[int]) -> list[Finding]:
     found, described = [], {}
     for node in nodes:
         try:
@@ -144,29 +154,29 @@ async def _of_settings(cluster: Cluster, nodes: list[int]) -> list[Finding]:
             found.append(
                 Finding(f"node {node}", "settings", "warning", f"not checked: {failure.message}", failure.hint)
             )
-    return [*found, *differences.of_settings(described)]
+    return [*found, *differences.find_setting_differences(described)]
 
 
-def _of_node(node: AdminNode, versions: dict[str, str]) -> Iterator[Finding]:
+def _check_node(node: AdminNode, versions: dict[str, str]) -> Iterator[Finding]:
     """Also adds the node's release to ``versions``."""
     where, asked = f"node {node.node}", time.time()
     try:
-        host = msgspec.convert(node.json("/api/host"), HostFacts)
+        host = msgspec.convert(node.request_json("/api/host"), HostFacts)
     except (CliError, msgspec.ValidationError) as error:
         yield Finding(where, "host", "warning", f"not checked: {error}", "run `logeion doctor` on that host")
         return
-    yield diagnosis.of_clock(where, host.now, asked, time.time())
-    yield from diagnosis.of_host(where, host)
+    yield diagnosis.check_clock_skew(where, host.now, asked, time.time())
+    yield from diagnosis.check_host(where, host)
     versions[where] = host.version
 
 
-def _show(found: list[Finding]) -> None:
+def _print_findings(found: list[Finding]) -> None:
     colour = False if "NO_COLOR" in os.environ else None
-    with writing():
+    with guard_stdout():
         for where, some in groupby(found, lambda finding: finding.where):
             click.secho(where, bold=True, color=colour)
             for finding in some:
                 verdict = click.style(f"{finding.verdict:8}", fg=COLOURS[finding.verdict])
-                click.echo(f"  {verdict} {finding.check:12} {in_line(finding.found)}", color=colour)
+                click.echo(f"  {verdict} {finding.check:12} {escape_to_single_line(finding.found)}", color=colour)
                 if finding.advice:
-                    click.echo(f"{'':24}try: {in_line(finding.advice)}")
+                    click.echo(f"{'':24}try: {escape_to_single_line(finding.advice)}")

@@ -15,13 +15,13 @@ from typing import Any
 import click
 import msgspec
 
-from logeion.actors.controller.storage import doubt_vote
+from logeion.actors.controller.storage import mark_vote_untrusted
 from logeion.cli.kit.common import FAILED as FAILED_COMMAND
 from logeion.cli.kit.common import NOT_FOUND, CliError, confirm, output_option, print_json, yes_option
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.terminal import say, say_json
+from logeion.cli.kit.terminal import print_json_text, print_out
 from logeion.log.checks.at_rest import LogAtRest
-from logeion.log.checks.dump import dump as dump_batches
+from logeion.log.checks.dump import dump_batches as dump_batches
 from logeion.log.checks.verify import Report
 from logeion.log.checks.verify import verify as verify_directory
 from logeion.log.config import LogConfig
@@ -59,7 +59,7 @@ def log() -> None:
 @click.option("--records", is_flag=True, help="Show the records too, not only their batches.")
 def dump(directory: Path, output: str, records: bool) -> None:
     """Print every batch of the log in DIR."""
-    rows = _read(directory, records)
+    rows = _read_batch_rows(directory, records)
     damaged = False
     try:
         if output == "json":
@@ -67,9 +67,9 @@ def dump(directory: Path, output: str, records: bool) -> None:
         else:
             damaged = _print_table(rows, records)
     except StorageError as error:
-        raise CliError(str(error), f"`{_verify(directory)}` finds all other damage") from error
+        raise CliError(str(error), f"`{_format_verify_command(directory)}` finds all other damage") from error
     if damaged:
-        raise CliError(f"{directory} is damaged", f"`{_verify(directory)}` lists all damage")
+        raise CliError(f"{directory} is damaged", f"`{_format_verify_command(directory)}` lists all damage")
 
 
 @log.command()
@@ -83,21 +83,21 @@ def verify(directory: Path, output: str) -> None:
 
     A torn write that the next start can handle gets only a note.
     """
-    _must_exist(directory)
+    _require_directory(directory)
     try:
         report = verify_directory(directory)
     except StorageError as error:
         code = NOT_FOUND if "no segment" in str(error) else FAILED_COMMAND
         raise CliError(str(error), ONE_PARTITION, code) from error
     if output == "json":
-        say_json(msgspec.json.encode(report).decode())
+        print_json_text(msgspec.json.encode(report).decode())
     else:
         _print_report(report)
     if report.problems:
         first = report.problems[0]
         raise CliError(
             f"damaged places: {len(report.problems)}; the first: {first.path}: {first.what}",
-            _way_out(directory),
+            _repair_hint(directory),
         )
 
 
@@ -115,33 +115,33 @@ def accept_cut(directory: Path, yes: bool, output: str) -> None:
 
     If the last synced record was lost, and this command then crashes, a new record may get that record's offset.
     """
-    _must_exist(directory)
+    _require_directory(directory)
     marker = directory / FAILED
     if not marker.exists():
         raise CliError(
             f"no sync has failed in {directory} (there is no {marker})",
-            f"`{_verify(directory)}` looks for other faults",
+            f"`{_format_verify_command(directory)}` looks for other faults",
         )
     confirm("Delete the records whose sync failed?", yes, unattended=False)
     try:
         # What is kept of a cut lies beside the directory, so "." does not do as its name.
         named = directory.resolve()
         if not (named / QUORUM_STATE).exists():
-            _check_only_cut(LogAtRest(named))
-        doubt_vote(named)
+            _check_no_older_damage(LogAtRest(named))
+        mark_vote_untrusted(named)
         opened = Log.open(named, LogConfig(), now_ms=time.time_ns() // 1_000_000, create=False, accept_cut=True)
         end = opened.end_offset
         opened.close()
     except StorageError as error:
-        hint = "stop the broker if it runs" if isinstance(error.__cause__, BlockingIOError) else _way_out(directory)
+        hint = "stop the broker if it runs" if isinstance(error.__cause__, BlockingIOError) else _repair_hint(directory)
         raise CliError(str(error), hint) from error
     if output == "json":
         print_json({"directory": str(directory), "end": end})
     else:
-        say(f"the log in {directory} now ends at offset {end}")
+        print_out(f"the log in {directory} now ends at offset {end}")
 
 
-def _check_only_cut(at_rest: LogAtRest) -> None:
+def _check_no_older_damage(at_rest: LogAtRest) -> None:
     """A replica fetches again what it cuts. The only copy must not lose sound records behind older damage."""
     if not refusals.is_replicated(at_rest) and (hole := refusals.damage_before_cut(at_rest)) is not None:
         raise DamageError(f"{at_rest.store.path(str(hole))}; a cut there would delete acknowledged records")
@@ -162,12 +162,12 @@ def accept_loss(directory: Path, yes: bool, output: str) -> None:
     The old segments stay in DIR.cut; a later loss of the same segment goes to DIR.cut/2, and so on. If a segment's
     index is lost too, the records between two damaged places may be discarded with them.
     """
-    _must_exist(directory)
+    _require_directory(directory)
     if (directory / QUORUM_STATE).exists():
-        raise CliError(f"{directory} is a metadata log, which cannot have gaps", _way_out(directory))
+        raise CliError(f"{directory} is a metadata log, which cannot have gaps", _repair_hint(directory))
     try:
         if not (directory / DAMAGED).exists():
-            _check_damaged(directory.resolve())
+            _require_damaged_log(directory.resolve())
         confirm("Delete the damaged records for good?", yes, unattended=False)
         lost = mending.accept_loss(Store(Files(), str(directory.resolve())), LogConfig())
     except StorageError as error:
@@ -177,14 +177,14 @@ def accept_loss(directory: Path, yes: bool, output: str) -> None:
     else:
         offsets = ", ".join(f"{gap.start} to {gap.end - 1}" for gap in lost if gap.end > gap.start)
         state = (
-            f"still needs `{_command('accept-cut', directory)}`"
+            f"still needs `{_format_log_command('accept-cut', directory)}`"
             if (directory / FAILED).exists()
             else "can be used again"
         )
-        say(f"the log in {directory} {state}; lost offsets: {offsets or 'none'}")
+        print_out(f"the log in {directory} {state}; lost offsets: {offsets or 'none'}")
 
 
-def _check_damaged(directory: Path) -> None:
+def _require_damaged_log(directory: Path) -> None:
     """No node has marked this log. A node never looks at a log whose sync has failed."""
     from logeion.actors.tree.claim import StartError, check_usable
 
@@ -195,16 +195,18 @@ def _check_damaged(directory: Path) -> None:
         except StartError as error:
             raise CliError(str(error), error.hint) from error
         if node_runs:
-            raise CliError(unmarked, f"if `{_verify(directory)}` finds damage, stop the node and try again")
+            raise CliError(
+                unmarked, f"if `{_format_verify_command(directory)}` finds damage, stop the node and try again"
+            )
         if refusals.is_replicated(at_rest) and not mending.unusable_files(at_rest.store):
             raise CliError(unmarked, "start the node, which restores damaged records from the other replicas")
-    if not refusals.damage(at_rest):
-        hint = f"`{_verify(directory)}` looks for other faults"
+    if not refusals.describe_first_damage(at_rest):
+        hint = f"`{_format_verify_command(directory)}` looks for other faults"
         raise CliError(f"no record is damaged in {directory}", hint)
 
 
-def _way_out(directory: Path) -> str:
-    cut, loss = _command("accept-cut", directory), _command("accept-loss", directory)
+def _repair_hint(directory: Path) -> str:
+    cut, loss = _format_log_command("accept-cut", directory), _format_log_command("accept-loss", directory)
     if (directory / QUORUM_STATE).exists():
         return "while the other voters have a leader, move this directory away and start the node"
     if (directory / FAILED).exists():
@@ -212,13 +214,13 @@ def _way_out(directory: Path) -> str:
     return f"a running node repairs the log from other replicas; without them, `{loss}` gives up what is damaged"
 
 
-def _must_exist(directory: Path) -> None:
+def _require_directory(directory: Path) -> None:
     if not directory.is_dir():
         raise CliError(f"there is no directory {directory}", ONE_PARTITION, NOT_FOUND)
 
 
-def _read(directory: Path, records: bool) -> Iterator[dict[str, Any]]:
-    _must_exist(directory)
+def _read_batch_rows(directory: Path, records: bool) -> Iterator[dict[str, Any]]:
+    _require_directory(directory)
     rows = dump_batches(directory, records=records)
     try:
         first = next(rows, None)
@@ -233,26 +235,26 @@ def _print_json(rows: Iterator[dict[str, Any]]) -> bool:
     separator = "["
     for row in rows:
         damaged |= _is_damage(row)
-        say_json(separator + msgspec.json.encode(row).decode(), nl=False)
+        print_json_text(separator + msgspec.json.encode(row).decode(), nl=False)
         separator = ",\n "
-    say_json("[]" if separator == "[" else "]")
+    print_json_text("[]" if separator == "[" else "]")
     return damaged
 
 
 def _print_table(rows: Iterator[dict[str, Any]], records: bool) -> bool:
     damaged = False
-    say(" ".join(f"{name:>14}" for name in _COLUMNS))
+    print_out(" ".join(f"{name:>14}" for name in _COLUMNS))
     for row in rows:
         if "base_offset" in row:
-            say(" ".join(f"{row[name]:>14}" for name in _COLUMNS))
+            print_out(" ".join(f"{row[name]:>14}" for name in _COLUMNS))
         if row.get("transactional"):
             what = f"{row['marker']} by coordinator epoch {row['coordinator_epoch']}" if "marker" in row else "records"
-            say(f"    transaction of producer {row['producer_id']} epoch {row['producer_epoch']}: {what}")
+            print_out(f"    transaction of producer {row['producer_id']} epoch {row['producer_epoch']}: {what}")
         for record in row.get("records", ()) if records and "marker" not in row else ():
-            say(f"    {record['offset']} @{record['timestamp']} {record['key']!r}: {record['value']!r}")
+            print_out(f"    {record['offset']} @{record['timestamp']} {record['key']!r}: {record['value']!r}")
         if "error" in row:
             damaged |= _is_damage(row)
-            say(f"    byte {row['position']} of segment {row['segment']}: {row['error']}")
+            print_out(f"    byte {row['position']} of segment {row['segment']}: {row['error']}")
     return damaged
 
 
@@ -262,20 +264,20 @@ def _is_damage(row: dict[str, Any]) -> bool:
 
 
 def _print_report(report: Report) -> None:
-    say(
+    print_out(
         f"{report.directory}: offsets {report.start_offset} to {report.end_offset}, {report.records} records in "
         f"{report.batches} batches, {report.segments} segments, {report.bytes} bytes"
     )
     for note in report.notes:
-        say(f"note: {note}")
+        print_out(f"note: {note}")
     for problem in report.problems:
         where = "" if problem.position < 0 else f" byte {problem.position}"
-        say(f"damaged: {problem.path}{where}: {problem.what}")
+        print_out(f"damaged: {problem.path}{where}: {problem.what}")
 
 
-def _verify(directory: Path) -> str:
-    return _command("verify", directory)
+def _format_verify_command(directory: Path) -> str:
+    return _format_log_command("verify", directory)
 
 
-def _command(verb: str, directory: Path) -> str:
+def _format_log_command(verb: str, directory: Path) -> str:
     return shlex.join(["logeion", "log", verb, str(directory)])

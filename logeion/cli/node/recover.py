@@ -12,16 +12,16 @@ import click
 from logeion.cli.kit.common import (
     CliError,
     F,
-    check_system,
+    check_platform_supported,
     confirm,
     connection_options,
-    count,
-    file_errors,
+    format_count,
     run_client,
+    translate_file_errors,
     yes_option,
 )
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.terminal import say
+from logeion.cli.kit.terminal import print_out
 
 if TYPE_CHECKING:
     from logeion.actors.controller.recovery import SurvivorReport
@@ -57,17 +57,19 @@ def _node_options(command: F) -> F:
 
 
 @contextlib.contextmanager
-def _stopped(config_file: Path, data: Path | None) -> Iterator[Survivor]:
-    check_system()
-    from logeion.actors.tree.options import Options, located, settings
+def _open_stopped_node(config_file: Path, data: Path | None) -> Iterator[Survivor]:
+    check_platform_supported()
+    from logeion.actors.tree.options import Options, load_settings, resolve_paths
     from logeion.actors.tree.survivor import Survivor
     from logeion.errors import LogeionError
 
     try:
-        config, directory = located(settings(Options(data=data, config_file=config_file, guarded=True)).config)
+        config, directory = resolve_paths(
+            load_settings(Options(data=data, config_file=config_file, guarded=True)).config
+        )
         if not config.cluster.voters:
             raise CliError(f"{config_file} has no cluster.voters", "name the file of `logeion serve`")
-        with file_errors(directory), contextlib.closing(Survivor(config, directory)) as survivor:
+        with translate_file_errors(directory), contextlib.closing(Survivor(config, directory)) as survivor:
             yield survivor
     except LogeionError as error:
         raise CliError(str(error), getattr(error, "hint", "")) from error
@@ -79,8 +81,8 @@ def inspect(config_file: Path, data: Path | None) -> None:
     """Print the report of a stopped node, as JSON."""
     import msgspec
 
-    with _stopped(config_file, data) as survivor:
-        say(msgspec.json.encode(survivor.report()).decode())
+    with _open_stopped_node(config_file, data) as survivor:
+        print_out(msgspec.json.encode(survivor.build_report()).decode())
 
 
 @recover.command()
@@ -100,23 +102,23 @@ def apply(files: tuple[Path, ...], lost: tuple[int, ...], config_file: Path, dat
     Give every survivor the same reports. The survivor with the newest metadata becomes the only voter. The newest
     surviving copy of each partition will lead.
     """
-    from logeion.actors.controller.recovery import first_voter
+    from logeion.actors.controller.recovery import choose_first_voter
 
-    with _stopped(config_file, data) as survivor:
-        reports = [_report(file) for file in files]
-        node, voter = survivor.config.node.id, first_voter(reports)
+    with _open_stopped_node(config_file, data) as survivor:
+        reports = [_read_survivor_report(file) for file in files]
+        node, voter = survivor.config.node.id, choose_first_voter(reports)
         _check_generation(survivor, max(survivor.generation, *(report.generation for report in reports)))
-        if survivor.report() not in reports:
+        if survivor.build_report() not in reports:
             raise CliError(f"the report of node {node} is missing or out of date", "run `logeion recover inspect` here")
         if both := {report.node for report in reports}.intersection(lost):
             raise click.UsageError(f"node {min(both)} has a report, so it is not lost")
         if voter not in survivor.config.voters():
             raise CliError(f"cluster.voters lacks node {voter}, the only voter from now on", "add it on every node")
-        say(f"node {voter} has the newest metadata, and becomes the only voter")
+        print_out(f"node {voter} has the newest metadata, and becomes the only voter")
         if node == voter:
-            _lead(survivor, reports, set(lost), yes)
+            _prepare_as_first_voter(survivor, reports, set(lost), yes)
         else:
-            _follow(survivor, yes)
+            _prepare_as_follower(survivor, yes)
 
 
 @recover.command()
@@ -129,27 +131,27 @@ def rejoin(config_file: Path, data: Path | None, discard: bool, yes: bool, boots
 
     The command refuses if the disk has records that the cluster lacks.
     """
-    with _stopped(config_file, data) as survivor:
+    with _open_stopped_node(config_file, data) as survivor:
         _check_generation(survivor, survivor.generation)
         if not discard:
-            _check_no_loss(survivor.report(), bootstrap, timeout_s)
-        _follow(survivor, yes, uncompared=discard)
+            _check_no_loss(survivor.build_report(), bootstrap, timeout_s)
+        _prepare_as_follower(survivor, yes, uncompared=discard)
 
 
 def _check_no_loss(report: SurvivorReport, bootstrap: str, timeout_s: float) -> None:
-    from logeion.cli.node.rejoining import only_here
+    from logeion.cli.node.rejoining import find_records_only_on_node
 
-    if found := run_client(bootstrap, timeout_s, lambda cluster: only_here(cluster, report)):
+    if found := run_client(bootstrap, timeout_s, lambda cluster: find_records_only_on_node(cluster, report)):
         for line in found:
-            say(line)
+            print_out(line)
         raise CliError(
-            f"this disk may have the only copy of records in {count(len(found), 'partition')}",
+            f"this disk may have the only copy of records in {format_count(len(found), 'partition')}",
             "copy the data directory, which `logeion log dump --records` reads; then add --discard",
         )
-    say("the cluster has all records of this disk, or will get them from it")
+    print_out("the cluster has all records of this disk, or will get them from it")
 
 
-def _report(file: Path) -> SurvivorReport:
+def _read_survivor_report(file: Path) -> SurvivorReport:
     import msgspec
 
     from logeion.actors.controller.recovery import SurvivorReport
@@ -170,25 +172,25 @@ def _check_generation(survivor: Survivor, old: int) -> None:
         )
 
 
-def _lead(survivor: Survivor, reports: list[SurvivorReport], lost: set[int], yes: bool) -> None:
-    from logeion.actors.controller.recovery import rewrite
+def _prepare_as_first_voter(survivor: Survivor, reports: list[SurvivorReport], lost: set[int], yes: bool) -> None:
+    from logeion.actors.controller.recovery import rewrite_image
 
-    image = survivor.image()
+    image = survivor.load_metadata_image()
     # Two survivors that each saw only their own report would become two clusters.
     if forgotten := image.brokers.keys() - lost - {report.node for report in reports}:
         raise CliError(f"node {min(forgotten)} has no report", f"add its report, or --lost {min(forgotten)}")
-    findings = rewrite(image, reports)
+    findings = rewrite_image(image, reports)
     for kind, names in findings._asdict().items():
         if names:
-            say(f"{FINDINGS[kind]}: {' '.join(names)}")
+            print_out(f"{FINDINGS[kind]}: {' '.join(names)}")
     confirm("Give up the records and settings that only the lost nodes have?", yes, unattended=False)
     survivor.become_only_voter(image)
-    say(f"prepared: start this node. The old metadata log is in {survivor.old_metadata}")
+    print_out(f"prepared: start this node. The old metadata log is in {survivor.old_metadata}")
 
 
-def _follow(survivor: Survivor, yes: bool, *, uncompared: bool = False) -> None:
+def _prepare_as_follower(survivor: Survivor, yes: bool, *, uncompared: bool = False) -> None:
     confirm("Give up this node's vote, and its records that the new leaders lack?", yes, unattended=False)
     if uncompared:
-        survivor.mark_uncompared()
-    survivor.give_up_vote()
-    say("prepared: start this node")
+        survivor.mark_logs_to_set_aside()
+    survivor.set_aside_metadata_log()
+    print_out("prepared: start this node")

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import check_system, load_build, profile_option
+from logeion.cli.kit.common import check_platform_supported, load_build, profile_option
 from logeion.cli.kit.paths import UserPath
 
 # Defaults for a cluster that differ from those of a single node.
@@ -51,7 +51,7 @@ def serve(
     its own addresses. cluster.voters lists the voters of the metadata quorum, which are one, three or five nodes, as
     ID@HOST:PORT with their cluster ports. The nodes may start in any order.
     """
-    check_system()
+    check_platform_supported()
     load_build()
     if rate is not None and not join:
         raise click.UsageError("--throttle needs --join")
@@ -59,17 +59,17 @@ def serve(
     from logeion.actors.tree.options import Options
 
     options = Options(data=data, ready_file=ready_file, tied_to_fd=tied_to_fd, config_file=config_file, guarded=True)
-    then = _joining(rate) if join else None
+    then = _make_join_callback(rate) if join else None
     if check:
-        sys.exit(command.check(options, DEFAULTS))
+        sys.exit(command.run_preflight_checks(options, DEFAULTS))
     sys.exit(command.run(options, DEFAULTS, then))
 
 
-def _joining(rate: str | None) -> Callable[[Path, dict[str, Any]], None]:
-    from logeion.cli.kit.units import rate_of
+def _make_join_callback(rate: str | None) -> Callable[[Path, dict[str, Any]], None]:
+    from logeion.cli.kit.units import parse_byte_rate
     from logeion.cli.lifecycle.joining import Joining
 
-    options = [] if rate is None else [f"--throttle={rate_of(rate)}"]
-    if source := profiles.current().source:
+    options = [] if rate is None else [f"--throttle={parse_byte_rate(rate)}"]
+    if source := profiles.current_profile().source:
         options.append(f"--profile={source}")
-    return Joining(options).begin
+    return Joining(options).start_rebalance_once

@@ -16,7 +16,7 @@ from typing import Any
 import click
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import check_system, load_build
+from logeion.cli.kit.common import check_platform_supported, load_build
 from logeion.cli.kit.paths import UserPath
 
 
@@ -73,7 +73,7 @@ def up(
 
     With several nodes, one that exits is restarted. Without --ready-file, their start logs only warnings and errors.
     """
-    check_system()
+    check_platform_supported()
     load_build()
     from logeion.actors.tree.command import run
     from logeion.actors.tree.options import Options
@@ -96,21 +96,21 @@ def up(
         sys.exit(run(options))
     from logeion.actors.tree import several_nodes
 
-    again = options.command(nodes, fresh=True)
-    sys.exit(several_nodes.run(options, nodes, partial(announce, again=again), restart=not no_restart))
+    again = options.format_command_line(nodes, fresh=True)
+    sys.exit(several_nodes.run(options, nodes, partial(print_startup_banner, again=again), restart=not no_restart))
 
 
-def announce(nodes: list[dict[str, Any]], took: float, directory: Path, again: str = "") -> None:
+def print_startup_banner(nodes: list[dict[str, Any]], took: float, directory: Path, again: str = "") -> None:
     """Prints an overview of the cluster. ``again`` is the command that erases its data and starts it anew."""
     from importlib.metadata import version
 
-    from logeion.actors.node.http.access import with_token
-    from logeion.host import descendants, memory
+    from logeion.actors.node.http.access import url_with_token
+    from logeion.host import descendants, memory_used_bytes
 
     kafka = [node["listeners"][0] for node in nodes]
     _, _, port = kafka[0].rpartition(":")
     more = [":" + address.rpartition(":")[2] for address in kafka[1:]]
-    used = profiles.in_use()
+    used = profiles.active_profile_name()
     to = "" if port == "9092" and not used else f" -b {kafka[0]}"
     click.echo(
         f"logeion {version('logeion')}   {len(nodes)} nodes ready in {took:.1f} s   (Ctrl-C stops, data is kept)"
@@ -119,7 +119,7 @@ def announce(nodes: list[dict[str, Any]], took: float, directory: Path, again: s
     lines = (
         ("Kafka", ", ".join([kafka[0], *more]), "any Kafka client, unmodified"),
         *([("Schemas", nodes[0]["registry"], "the schema registry")] if nodes[0].get("registry") else []),
-        ("Console", with_token(nodes[0]["console"], nodes[0]["token_file"]), ""),
+        ("Console", url_with_token(nodes[0]["console"], nodes[0]["token_file"]), ""),
         ("Data", str(directory), ""),
     )
     for name, value, note in lines:
@@ -131,7 +131,7 @@ def announce(nodes: list[dict[str, Any]], took: float, directory: Path, again: s
     click.echo()
     rows: list[tuple[str, ...]] = [("NODE", "ROLE", "LEADS", "ACTORS", "MEMORY", "ADVERTISES")]
     for node in nodes:
-        held = f"{memory(descendants([node['pid']])) / 2**20:.0f} MiB"
+        held = f"{memory_used_bytes(descendants([node['pid']])) / 2**20:.0f} MiB"
         figures = (node["node"], node["role"], node["leads"], len(node["actors"]), held, node["advertises"])
         rows.append(tuple(map(str, figures)))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]

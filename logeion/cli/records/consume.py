@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Literal
 import click
 from click.core import ParameterSource
 
-from logeion.cli.kit.common import CliError, connection_options, milliseconds, run_client
+from logeion.cli.kit.common import CliError, connection_options, parse_timestamp_ms, run_client
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.registry import registry_option
-from logeion.cli.kit.terminal import note, on_terminal, writing
-from logeion.cli.records.csv_options import column_names, one_character
+from logeion.cli.kit.terminal import guard_stdout, print_err, stdout_is_terminal
+from logeion.cli.records.csv_options import parse_column_names, parse_separator
 
 if TYPE_CHECKING:
     from logeion.cli.records.decoding import Decoding
@@ -41,11 +41,11 @@ class _Command(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         pairs = zip(args, [*args[1:], ""], strict=False)
         return super().parse_args(
-            ctx, ["--format" if word == "-f" and _is_format(after) else word for word, after in pairs]
+            ctx, ["--format" if word == "-f" and _is_format_string(after) else word for word, after in pairs]
         )
 
 
-def _is_format(word: str) -> bool:
+def _is_format_string(word: str) -> bool:
     return "%" in word and not word.startswith("--format=")
 
 
@@ -83,10 +83,10 @@ def _is_format(word: str) -> bool:
 )  # fmt: skip
 @click.option("--key-column", metavar="NAME", help="CSV: write the key into this column.")
 @click.option(
-    "--columns", metavar="A,B,…", callback=column_names,
+    "--columns", metavar="A,B,…", callback=parse_column_names,
     help="CSV: write only these fields.  [default: those of the first records]",
 )  # fmt: skip
-@click.option("--separator", metavar="CHAR", callback=one_character, help=r"CSV: such as ';' or '\t'.  [default: ,]")
+@click.option("--separator", metavar="CHAR", callback=parse_separator, help=r"CSV: such as ';' or '\t'.  [default: ,]")
 @click.option("--bom", is_flag=True, help="CSV: begin with a byte-order mark, by which Excel recognises UTF-8.")
 @click.option("--decimal", type=click.Choice([".", ","]), help="CSV: the decimal mark of numbers.  [default: .]")
 @click.option("--null", metavar="WORD", help="CSV: write this word for null.  [default: an empty cell]")
@@ -140,26 +140,28 @@ def consume(
 
         try:
             printer = CsvTable(
-                key_column, columns, separator or ",", bom, on_terminal(), note,
+                key_column, columns, separator or ",", bom, stdout_is_terminal(), print_err,
                 decimal=decimal, null=null or "", guard=not no_formula_guard,
-            ).lines  # fmt: skip
+            ).format_records  # fmt: skip
         except ValueError as cause:
             raise click.UsageError(f"--null: {cause}") from None
     else:
-        printer = _printer(form, output)
+        printer = _make_printer(form, output)
     isolation: Isolation = "read_committed" if committed else "read_uncommitted"
     by_default = click.get_current_context().get_parameter_source("timeout_s") is ParameterSource.DEFAULT
     limit_s = math.inf if by_default and (follow or group is not None) else timeout_s
 
-    async def work(cluster: Cluster) -> None:
-        from logeion.cli.kit.names import existing_topic
+    async def consume_and_print(cluster: Cluster) -> None:
+        from logeion.cli.kit.names import require_topic
         from logeion.client.consumer.consumer import Consumer
 
         lines = _Lines(printer, None if raw else cluster, needs_header=output == "csv")
         for topic in topics:
-            await existing_topic(cluster, topic)
+            await require_topic(cluster, topic)
         if group is not None:
-            await _print_as_member(cluster, topics, group, start, isolation, rack, lines, count or sys.maxsize, limit_s)
+            await _consume_in_group(
+                cluster, topics, group, start, isolation, rack, lines, count or sys.maxsize, limit_s
+            )
             return
         async with Consumer(
             cluster, auto_offset_reset="earliest", isolation_level=isolation, client_rack=rack
@@ -167,13 +169,13 @@ def consume(
             for topic in dict.fromkeys(topics):
                 await consumer.assign(topic, start, partitions=partitions or None, to_end=not follow)
             _check_offset(consumer, ", ".join(topics), start)
-            printed = await _print(consumer, follow, lines, count or sys.maxsize, limit_s)
+            printed = await _print_records(consumer, follow, lines, count or sys.maxsize, limit_s)
             if not printed and begin and start.kind == "time":
-                note(f"note: {', '.join(topics)!r} has no record from {begin.removeprefix('@')} or later")
+                print_err(f"note: {', '.join(topics)!r} has no record from {begin.removeprefix('@')} or later")
 
-    with writing():
+    with guard_stdout():
         pass  # reports a closed stdout before anything is read
-    run_client(bootstrap, timeout_s, work)
+    run_client(bootstrap, timeout_s, consume_and_print)
 
 
 class _Lines:
@@ -186,19 +188,19 @@ class _Lines:
         self._cluster = cluster
         self._decoding: Decoding | None = None
 
-    async def of(self, tp: TopicPartition, records: Sequence[Record]) -> bytes:
+    async def format_records(self, tp: TopicPartition, records: Sequence[Record]) -> bytes:
         shown: Sequence[Record | Decoded] = records
-        if self._cluster is not None and _may_name_schema(records):
+        if self._cluster is not None and _may_have_schema_id(records):
             from logeion.cli.records.decoding import Decoding
 
             self._decoding = self._decoding or Decoding(self._cluster)
-            shown = await self._decoding.decoded(tp, records)
+            shown = await self._decoding.decode_records(tp, records)
         if printed := self._printer(tp, shown):
             self.needs_header = False
         return printed
 
 
-def _may_name_schema(records: Sequence[Record]) -> bool:
+def _may_have_schema_id(records: Sequence[Record]) -> bool:
     for record in records:
         if ((value := record.value) and not value[0]) or ((key := record.key) and not key[0]):
             return True
@@ -208,50 +210,58 @@ def _may_name_schema(records: Sequence[Record]) -> bool:
     return False
 
 
-def _printer(form: str | None, output: str) -> BatchPrinter:
-    from logeion.cli.records.record_format import by_format, by_output, value_lines
+def _make_printer(form: str | None, output: str) -> BatchPrinter:
+    from logeion.cli.records.record_format import format_value_lines, printer_for_format, printer_for_output
 
     if form is not None and output != "table":
         raise click.UsageError(f"--format and -o {output} both say how to print: leave one out")
-    if form is None and output != "json" and not on_terminal():
-        return value_lines
+    if form is None and output != "json" and not stdout_is_terminal():
+        return format_value_lines
     try:
-        line = by_output(output, on_terminal()) if form is None else by_format(form, on_terminal())
+        line = (
+            printer_for_output(output, stdout_is_terminal())
+            if form is None
+            else printer_for_format(form, stdout_is_terminal())
+        )
     except ValueError as cause:
         raise click.UsageError(f"--format: {cause}") from None
     return lambda tp, records: b"".join([line(tp, record) for record in records])
 
 
-async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int, limit_s: float) -> int:
+async def _print_records(consumer: Consumer, follow: bool, lines: _Lines, most: int, limit_s: float) -> int:
     """Returns the number of printed records."""
-    total = _to_read(consumer) if not follow and not on_terminal() else 0
+    total = _remaining_offsets(consumer) if not follow and not stdout_is_terminal() else 0
     done = 0
     with ProgressBar(min(total, most)) as progress:
-        while some := await (_next_new if follow else _next)(consumer, limit_s, bounded=not lines.needs_header):
+        while some := await (_wait_for_new_records if follow else _poll_existing_records)(
+            consumer, limit_s, bounded=not lines.needs_header
+        ):
             for position, records in some:
                 shown = records[: most - done]
-                _write(await lines.of(position.tp, shown))
+                _write_stdout(await lines.format_records(position.tp, shown))
                 done += len(shown)
                 if done == most:
                     return done
-            progress.at(done if most < total else total - _to_read(consumer), f"{done:,} records")
+            progress.update(done if most < total else total - _remaining_offsets(consumer), f"{done:,} records")
     return done
 
 
-async def _next_new(consumer: Consumer, limit_s: float, *, bounded: bool) -> list[tuple[Position, list[Record]]]:
-    """The next records, also if they are not published yet. Raises as ``_waits`` does."""
-    waits = _waits(limit_s)
+async def _wait_for_new_records(
+    consumer: Consumer, limit_s: float, *, bounded: bool
+) -> list[tuple[Position, list[Record]]]:
+    """The next records, also if they are not published yet. Raises as ``_poll_timeouts`` does."""
+    waits = _poll_timeouts(limit_s)
     while not (some := await consumer.getchunks(timeout_s=next(waits), bounded=bounded)):
         pass
     return some
 
 
-def _waits(limit_s: float) -> Iterator[float]:
+def _poll_timeouts(limit_s: float) -> Iterator[float]:
     """The seconds of each short wait for a new record. Raises DeadlineError after ``limit_s``, and BrokenPipeError."""
     from logeion.client.errors import DeadlineError
 
     until = time.monotonic() + limit_s
-    while not reader_gone():
+    while not is_stdout_pipe_closed():
         if (left_s := until - time.monotonic()) <= 0:
             hint = "leave out --timeout to wait longer; if records are due, `logeion cluster health` may name the cause"
             raise DeadlineError(f"no record has come within {limit_s:g} s", hint)
@@ -259,17 +269,19 @@ def _waits(limit_s: float) -> Iterator[float]:
     raise BrokenPipeError
 
 
-async def _next(consumer: Consumer, limit_s: float, *, bounded: bool) -> list[tuple[Position, list[Record]]]:
+async def _poll_existing_records(
+    consumer: Consumer, limit_s: float, *, bounded: bool
+) -> list[tuple[Position, list[Record]]]:
     """The next records; none once all partitions are read to their ends. Raises DeadlineError after a stall."""
     from logeion.client.errors import DeadlineError
 
     waited_s = 0.0
     while True:
-        left = _to_read(consumer)
+        left = _remaining_offsets(consumer)
         wait_s = limit_s - waited_s if waited_s else min(STALLED_S, limit_s)
         if (some := await consumer.getchunks(timeout_s=wait_s, bounded=bounded)) or consumer.finished:
             return some
-        if _to_read(consumer) != left:
+        if _remaining_offsets(consumer) != left:
             waited_s = 0.0
             continue
         stalled = next(position for position in consumer.positions if not position.finished)
@@ -278,10 +290,10 @@ async def _next(consumer: Consumer, limit_s: float, *, bounded: bool) -> list[tu
         if waited_s or wait_s == limit_s:
             raise DeadlineError(f"{what} has not come within {limit_s:g} s", hint)
         waited_s = wait_s
-        note(f"note: still waiting for {what}; {hint}")
+        print_err(f"note: still waiting for {what}; {hint}")
 
 
-async def _print_as_member(
+async def _consume_in_group(
     cluster: Cluster,
     topics: Sequence[str],
     group: str,
@@ -293,32 +305,32 @@ async def _print_as_member(
     limit_s: float,
 ) -> None:
     """Only records that were printed are committed. ``start`` applies where the group has no offset."""
-    from logeion.client.aio.subscriber import Subscriber, typed
+    from logeion.client.aio.subscriber import Subscriber, to_topic_objects
     from logeion.client.positions import TopicPartition
     from logeion.wire.records import Record
 
     async with Subscriber(
         cluster,
-        typed(topics),
+        to_topic_objects(topics),
         group_id=group,
         config={"auto_offset_reset": "earliest"} if start.kind == "start" else None,
         isolation_level=isolation,
         client_rack=rack,
     ) as member:
         while left:
-            waits = _waits(limit_s)
+            waits = _poll_timeouts(limit_s)
             while not (batch := member.ready_batch(min(left, member.max_records))):
                 await member.fill(next(waits))
                 if lines.needs_header:
                     await member.top_up(min(left, member.max_records))
             for tp, some in groupby(batch, lambda record: TopicPartition(record.topic, record.partition)):
                 records = [Record(each.offset, each.timestamp_ms, each.key, each.value, each.headers) for each in some]
-                _write(await lines.of(tp, records))
+                _write_stdout(await lines.format_records(tp, records))
             member.finish()
             left -= len(batch)
 
 
-def _to_read(consumer: Consumer) -> int:
+def _remaining_offsets(consumer: Consumer) -> int:
     """The number of offsets from the positions to the ends of the partitions."""
     return sum(max(0, (position.stop_at or 0) - position.next_record) for position in consumer.positions)
 
@@ -335,16 +347,16 @@ def _check_offset(consumer: Consumer, topic: str, start: Start) -> None:
         )
 
 
-def _write(lines: bytes) -> None:
-    with writing() as stdout:
-        if hasattr(stdout, "buffer") and not on_terminal():
+def _write_stdout(lines: bytes) -> None:
+    with guard_stdout() as stdout:
+        if hasattr(stdout, "buffer") and not stdout_is_terminal():
             stdout.buffer.write(lines)
         else:
             stdout.write(lines.decode(errors="backslashreplace"))
         stdout.flush()
 
 
-def reader_gone() -> bool:
+def is_stdout_pipe_closed() -> bool:
     """Whether stdout is a pipe whose reader has gone. While no records arrive, no write would notice that."""
     try:
         watched = select.poll()
@@ -362,7 +374,7 @@ def parse_start(text: str) -> Start:
         return Start(text)
     if text.startswith("@"):
         try:
-            return Start("time", milliseconds(text[1:]))
+            return Start("time", parse_timestamp_ms(text[1:]))
         except ValueError as cause:
             raise click.UsageError(
                 f"--from {text!r}: {cause}; write @2026-11-01T12:30, or @ and milliseconds since 1970"

@@ -22,7 +22,7 @@ Convert = Callable[[Any], bytes | None]
 as_json: Callable[[Any], bytes] = msgspec.json.Encoder(decimal_format="number").encode
 
 
-def as_text(value: Any) -> bytes:
+def cell_to_key_bytes(value: Any) -> bytes:
     """A cell's value as a key: its JSON, without the quotes of a text or a date."""
     if isinstance(value, str):
         return value.encode()
@@ -43,15 +43,15 @@ class CsvItems:
         self._row = Row({}, None, 0, 0)
 
     @property
-    def where(self) -> str:
+    def input_location(self) -> str:
         """The place, for messages, of the row that was returned last."""
-        return self._named(self._row.where)
+        return self._prefix_file_name(self._row.where)
 
-    def readable(self) -> tuple[bytes | None, bytes]:
+    def last_row_unencoded(self) -> tuple[bytes | None, bytes]:
         """The key and value of the row that was returned last, before a schema has encoded them."""
-        return self._form.key if self._row.key is None else as_text(self._row.key), as_json(self._row.cells)
+        return self._form.key if self._row.key is None else cell_to_key_bytes(self._row.key), as_json(self._row.cells)
 
-    def take(self, data: bytes) -> Iterator[Item]:
+    def parse_chunk(self, data: bytes) -> Iterator[Item]:
         """The records in the next part of a file. An empty part ends the file. Raises BadLineError."""
         key, partition, headers = self._form.key, self._form.partition, list(self._form.headers) or ()
         key_of, value_of, new = self._key, self._value, tuple.__new__  # Item(…) takes twice as long
@@ -64,13 +64,13 @@ class CsvItems:
                 yield new(Item, (value_of(row.cells), key, headers, partition, None))
             ended = not data
         except CsvError as error:
-            raise BadLineError(self._named(error.problem), error.hint) from None
+            raise BadLineError(self._prefix_file_name(error.problem), error.hint) from None
         except PayloadError as error:
-            raise BadLineError(f"{self.where}: {error}", BY_SCHEMA) from None
+            raise BadLineError(f"{self.input_location}: {error}", BY_SCHEMA) from None
         except ValueError as error:
-            raise BadLineError(f"{self.where}: {error}", "correct the row") from None
+            raise BadLineError(f"{self.input_location}: {error}", "correct the row") from None
         finally:
-            self.notes += map(self._named, self._reader.notes)
+            self.notes += map(self._prefix_file_name, self._reader.notes)
             self._reader.notes.clear()
             if ended:
                 self.settings.append({"file": self._names[0], **self._reader.settings()})
@@ -78,5 +78,5 @@ class CsvItems:
             del self._names[0]
             self._reader = Reader(self._options)
 
-    def _named(self, text: str) -> str:
+    def _prefix_file_name(self, text: str) -> str:
         return f"{self._names[0]}: {text}" if self._names[0] else text

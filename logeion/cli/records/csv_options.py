@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def one_character(context: click.Context, option: click.Parameter, text: str | None) -> str | None:
+def parse_separator(context: click.Context, option: click.Parameter, text: str | None) -> str | None:
     """A separator of cells."""
     if text is None:
         return None
@@ -28,7 +28,7 @@ def one_character(context: click.Context, option: click.Parameter, text: str | N
     return text
 
 
-def column_names(context: click.Context, option: click.Parameter, text: str | None) -> tuple[str, ...]:
+def parse_column_names(context: click.Context, option: click.Parameter, text: str | None) -> tuple[str, ...]:
     """Names between commas. One with a comma stands in quotes."""
     if text is None:
         return ()
@@ -37,7 +37,7 @@ def column_names(context: click.Context, option: click.Parameter, text: str | No
     return tuple(name.strip() for row in csv.reader(text.splitlines(), skipinitialspace=True) for name in row)
 
 
-def _types(context: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:
+def _parse_column_types(context: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:
     types = {}
     for text in texts:
         name, _, kind = text.rpartition("=")
@@ -47,7 +47,7 @@ def _types(context: click.Context, option: click.Parameter, texts: tuple[str, ..
     return types
 
 
-def _zone(context: click.Context, option: click.Parameter, text: str | None) -> tzinfo | None:
+def _parse_time_zone(context: click.Context, option: click.Parameter, text: str | None) -> tzinfo | None:
     if text is None:
         return None
     from zoneinfo import ZoneInfo
@@ -61,11 +61,11 @@ def _zone(context: click.Context, option: click.Parameter, text: str | None) -> 
 _OPTIONS = (
     click.option("--key-column", metavar="NAME", help="CSV: this column is the key. It stays in the value too."),
     click.option(
-        "--type", "types", multiple=True, metavar="COLUMN=TYPE", callback=_types,
+        "--type", "types", multiple=True, metavar="COLUMN=TYPE", callback=_parse_column_types,
         help="CSV: integer, number, boolean, date, time, datetime, timestamp, json or text; may be repeated.  "
         "[default: by --subject, else text]",
     ),
-    click.option("--separator", metavar="CHAR", callback=one_character, help=r"CSV: such as ';' or '\t'."),
+    click.option("--separator", metavar="CHAR", callback=parse_separator, help=r"CSV: such as ';' or '\t'."),
     click.option("--encoding", metavar="NAME", help="CSV: such as cp1250 or shift_jis."),
     click.option("--decimal", type=click.Choice([".", ","]), help="CSV: the decimal mark."),
     click.option("--date-order", type=click.Choice(["dmy", "mdy", "ymd"]), help="CSV: how to read 01/02/2030."),
@@ -75,10 +75,10 @@ _OPTIONS = (
     click.option(
         "--null", "nulls", multiple=True, metavar="WORD", help="CSV: this word means no value; may be repeated."
     ),
-    click.option("--time-zone", metavar="ZONE", callback=_zone, help="CSV: the zone of timestamps that name none."),
+    click.option("--time-zone", metavar="ZONE", callback=_parse_time_zone, help="CSV: the zone of timestamps that name none."),
     click.option("--header-row", type=click.IntRange(min=1), metavar="N", help="CSV: the row with the columns' names."),
     click.option(
-        "--columns", metavar="A,B,…", callback=column_names,
+        "--columns", metavar="A,B,…", callback=parse_column_names,
         help="CSV: the names for a file without a header; with --header-row, in place of its names.",
     ),
     click.option(

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from logeion.cli.records.csv_items import Convert, as_json, as_text
+from logeion.cli.records.csv_items import Convert, as_json, cell_to_key_bytes
 from logeion.csv import Options
-from logeion.csv.options import CellType, folded
+from logeion.csv.options import CellType, normalize_column_name
 from logeion.schemas.errors import PayloadError
 
 if TYPE_CHECKING:
@@ -30,36 +30,41 @@ TYPES: dict[str, CellType] = {
 }
 
 
-def by_subjects(options: Options, values: Subject | None, keys: Subject | None) -> tuple[Options, Convert, Convert]:
+def apply_subject_schemas(
+    options: Options, values: Subject | None, keys: Subject | None
+) -> tuple[Options, Convert, Convert]:
     """The options with the schemas' types, and the functions that make values and keys. ``--type`` counts first."""
     value: Convert = as_json
-    key: Convert = as_text
+    key: Convert = cell_to_key_bytes
     if values is not None:
-        kind = _kind(values)
+        kind = _subject_data_type(values)
         if kind.name not in ("struct", "map", "json"):
             raise click.UsageError(f"a row needs a --subject with fields, but this one is a {kind.name}")
         fields = {name: TYPES.get(part.name, "text") for name, part in kind.parts.items() if name}
-        spelt = {folded(name): name for name in fields} | {name: name for name in fields}
-        given = {spelt.get(name) or spelt.get(folded(name), name): type_ for name, type_ in options.types.items()}
+        spelt = {normalize_column_name(name): name for name in fields} | {name: name for name in fields}
+        given = {
+            spelt.get(name) or spelt.get(normalize_column_name(name), name): type_
+            for name, type_ in options.types.items()
+        }
         options = dataclasses.replace(options, types=fields | given, optional=fields.keys() - given.keys())
-        value = _value(values)
+        value = _make_value_encoder(values)
     if keys is not None and (column := options.key_column) is not None:
-        kind, field = _kind(keys), None
+        kind, field = _subject_data_type(keys), None
         if kind.name == "struct" and len(kind.parts) == 1:
             [(field, kind)] = kind.parts.items()
-        if folded(column) not in map(folded, options.types):
+        if normalize_column_name(column) not in map(normalize_column_name, options.types):
             options = dataclasses.replace(options, types={**options.types, column: TYPES.get(kind.name, "text")})
-        key = _key(keys, field, column)
+        key = _make_key_encoder(keys, field, column)
     return options, value, key
 
 
-def _kind(subject: Subject) -> Kind:
+def _subject_data_type(subject: Subject) -> Kind:
     from logeion.client.frames.of_schemas import kind_of_schema
 
     return kind_of_schema(subject.schema, subject.indexes)
 
 
-def _value(subject: Subject) -> Convert:
+def _make_value_encoder(subject: Subject) -> Convert:
     """An empty cell becomes null where the schema allows that. JSON Schema may allow only a missing field instead."""
     nullable = set()
     if subject.schema.format == "AVRO":
@@ -70,7 +75,7 @@ def _value(subject: Subject) -> Convert:
             if field.type.kind == "union" and any(branch.kind == "null" for branch in field.type.inner)
         }
 
-    def convert(cells: dict[str, Any]) -> bytes | None:
+    def encode_row(cells: dict[str, Any]) -> bytes | None:
         cells = {name: None if cell == "" and name in nullable else cell for name, cell in cells.items()}
         try:
             return subject.encode(as_json(cells))
@@ -79,14 +84,14 @@ def _value(subject: Subject) -> Convert:
                 raise
         return subject.encode(as_json({name: cell for name, cell in cells.items() if cell is not None}))
 
-    return convert
+    return encode_row
 
 
-def _key(subject: Subject, field: str | None, column: str) -> Convert:
-    def convert(cell: Any) -> bytes | None:
+def _make_key_encoder(subject: Subject, field: str | None, column: str) -> Convert:
+    def encode_key(cell: Any) -> bytes | None:
         try:
             return subject.encode(as_json(cell if field is None else {field: cell}))
         except ValueError as cause:
             raise ValueError(f"column {column!r} does not fit --key-subject: {cause}") from None
 
-    return convert
+    return encode_key

@@ -8,18 +8,18 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, cast
 
 from logeion.cli.kit.common import CliError, as_cli_error
-from logeion.cli.kit.registry import registry_of
-from logeion.cli.kit.terminal import note, on_terminal
-from logeion.client.codecs import parsed
+from logeion.cli.kit.registry import make_registry_client
+from logeion.cli.kit.terminal import print_err, stdout_is_terminal
+from logeion.client.codecs import parse_registry_schema
 from logeion.client.errors import RegistryError, RegistryUnavailableError
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.client.record_lines import Decoded
 from logeion.client.registry.access import NoRegistryError
 from logeion.client.registry.api import Registry
-from logeion.client.registry.errands import keep
+from logeion.client.registry.errands import put_with_eviction
 from logeion.schemas import PayloadError, Schema, SchemaError
-from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, unframe
+from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, parse_wire_format
 from logeion.wire.records import Record
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ MISSES_MAX = 100
 _as_json = json.JSONEncoder(ensure_ascii=False).encode
 
 
-def _decimals(schema: Schema) -> tuple[str, ...]:
+def _decimal_field_names(schema: Schema) -> tuple[str, ...]:
     fields = cast("AvroSchema", schema).root.fields if schema.format == "AVRO" else {}
     return tuple(
         name
@@ -45,14 +45,14 @@ class Decoding:
     """Other bytes may look as if they named a schema. So what cannot be decoded stays as it is, with one note."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._registry: Registry | None = registry_of(cluster)
+        self._registry: Registry | None = make_registry_client(cluster)
         self._schemas: dict[int | str, Schema] = {}
         self._decimals: dict[int | str, tuple[str, ...]] = {}
         self._asked: dict[int | str, float] = {}
         self._misses = 0
         self._noted = False
 
-    async def decoded(self, tp: TopicPartition, records: Sequence[Record]) -> Sequence[Record | Decoded]:
+    async def decode_records(self, tp: TopicPartition, records: Sequence[Record]) -> Sequence[Record | Decoded]:
         """The same records, of which some are decoded. Raises CliError while the registry is away."""
         if self._registry is None:
             return records
@@ -63,18 +63,20 @@ class Decoding:
             for part, data, header in (("key", record.key, KEY_HEADER), ("value", record.value, VALUE_HEADER)):
                 if data is not None and (data[:1] == b"\0" or header in named):
                     try:
-                        if found := await self._part(data, named.get(header)):
+                        if found := await self._decode_key_or_value(data, named.get(header)):
                             parts[part] = found
                     except (SchemaError, RegistryError) as error:
-                        self._note(f"the {part} of {tp.topic}[{tp.partition}] at offset {record.offset}", error)
+                        self._warn_undecodable_once(
+                            f"the {part} of {tp.topic}[{tp.partition}] at offset {record.offset}", error
+                        )
             decimals = self._decimals.get(parts["value"][0], ()) if "value" in parts else ()
             shown.append(Decoded(record, parts, decimals) if parts else record)
         return shown
 
-    async def _part(self, data: bytes, header: bytes | None) -> tuple[int | str, str] | None:
+    async def _decode_key_or_value(self, data: bytes, header: bytes | None) -> tuple[int | str, str] | None:
         """The schema's id and the JSON text; None for bytes that name no known schema."""
         try:
-            framed = unframe(data, header)
+            framed = parse_wire_format(data, header)
         except PayloadError:
             return None
         schema_id = framed.schema_id
@@ -83,13 +85,13 @@ class Decoding:
                 return None
             if time.monotonic() < self._asked.get(schema_id, -UNKNOWN_S) + UNKNOWN_S:
                 return None
-            keep(self._asked, schema_id, time.monotonic())
+            put_with_eviction(self._asked, schema_id, time.monotonic())
             try:
-                source = await self._registry.source(await self._registry.schema(schema_id))
+                source = await self._registry.resolve_references(await self._registry.fetch_schema(schema_id))
             except NoRegistryError:
                 self._registry = None
-                if on_terminal():
-                    note("note: a record seems to name a schema; with --registry URL it is decoded")
+                if stdout_is_terminal():
+                    print_err("note: a record seems to name a schema; with --registry URL it is decoded")
                 return None
             except RegistryUnavailableError as error:
                 failed = as_cli_error(error)
@@ -98,17 +100,17 @@ class Decoding:
                 self._misses += 1
                 if error.status == 401 or (self._misses >= MISSES_MAX and not self._schemas):
                     self._registry = None
-                    note(f"note: all further records are printed as with --raw: {error.message}")
+                    print_err(f"note: all further records are printed as with --raw: {error.message}")
                     return None
                 raise
-            keep(self._schemas, schema_id, parsed(source))
-            keep(self._decimals, schema_id, _decimals(self._schemas[schema_id]))
+            put_with_eviction(self._schemas, schema_id, parse_registry_schema(source))
+            put_with_eviction(self._decimals, schema_id, _decimal_field_names(self._schemas[schema_id]))
             del self._asked[schema_id]
         schema = self._schemas[schema_id]
-        return schema_id, _as_json(schema.decode(*framed.payload(schema.format, schema.paths)))
+        return schema_id, _as_json(schema.decode(*framed.payload_and_indexes(schema.format, schema.index_paths)))
 
-    def _note(self, what: str, error: Exception) -> None:
+    def _warn_undecodable_once(self, what: str, error: Exception) -> None:
         if not self._noted:
             self._noted = True
             reason = error.message if isinstance(error, RegistryError) else error
-            note(f"note: {what} cannot be decoded: {reason}; such parts are printed as they are")
+            print_err(f"note: {what} cannot be decoded: {reason}; such parts are printed as they are")

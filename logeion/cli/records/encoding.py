@@ -6,9 +6,9 @@ from typing import Any, NamedTuple
 
 import click
 
-from logeion.cli.kit.registry import existing_version
+from logeion.cli.kit.registry import require_schema_version
 from logeion.cli.records.record_json import Encode
-from logeion.client.codecs import parsed
+from logeion.client.codecs import parse_registry_schema
 from logeion.client.registry.api import Registry
 from logeion.schemas import Schema
 from logeion.schemas.json_input import json_encoder
@@ -25,11 +25,13 @@ class Subject(NamedTuple):
     encode: Encode
 
 
-async def look_up(registry: Registry, subject: str, version: int | None = None, message: str | None = None) -> Subject:
+async def load_subject(
+    registry: Registry, subject: str, version: int | None = None, message: str | None = None
+) -> Subject:
     """The subject's latest version, unless one is given."""
-    stored = await existing_version(registry, subject, version, serialized=True)
-    schema: Any = parsed(await registry.source(stored))
+    stored = await require_schema_version(registry, subject, version, serialized=True)
+    schema: Any = parse_registry_schema(await registry.resolve_references(stored))
     if message is not None and stored.format != "PROTOBUF":
         raise click.UsageError(f"--message is for Protobuf, but {subject} is {stored.format}")
-    indexes = (0,) if message is None else schema.indexes_of(message)
+    indexes = (0,) if message is None else schema.message_indexes_of(message)
     return Subject(schema, tuple(indexes), json_encoder(schema, stored.id, indexes))

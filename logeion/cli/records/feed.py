@@ -24,9 +24,9 @@ class Feed:
         self._came: deque[bytes | OSError | None] = deque()
         self._news = asyncio.Event()
         self._room = threading.Semaphore(AHEAD)
-        threading.Thread(target=self._read, name="feed", daemon=True).start()
+        threading.Thread(target=self._read_files, name="feed", daemon=True).start()
 
-    async def next(self) -> bytes | None:
+    async def next_chunk(self) -> bytes | None:
         """The next data: b"" at the end of each file, None after the last file. Raises OSError."""
         while not self._came:
             self._news.clear()
@@ -40,38 +40,38 @@ class Feed:
         return found
 
     @property
-    def waiting(self) -> bool:
-        """Whether ``next`` would return without waiting."""
+    def has_chunk_ready(self) -> bool:
+        """Whether ``next_chunk`` would return without waiting."""
         return bool(self._came)
 
-    def _read(self) -> None:
+    def _read_files(self) -> None:
         for file in self._files:
             data = b"-"
             while data:
                 try:
-                    data = read_some(file)
+                    data = read_available(file)
                 except OSError as error:
-                    self._hand_over(error)
+                    self._send_to_loop(error)
                     return
-                if not self._hand_over(data):
+                if not self._send_to_loop(data):
                     return
-        self._hand_over(None)
+        self._send_to_loop(None)
 
-    def _hand_over(self, found: bytes | OSError | None) -> bool:
+    def _send_to_loop(self, found: bytes | OSError | None) -> bool:
         """Passes data to the event loop. Returns whether the loop still runs."""
         self._room.acquire()
         try:
-            self._loop.call_soon_threadsafe(self._arrived, found)
+            self._loop.call_soon_threadsafe(self._on_chunk, found)
         except RuntimeError:
             return False  # the loop has ended
         return True
 
-    def _arrived(self, found: bytes | OSError | None) -> None:
+    def _on_chunk(self, found: bytes | OSError | None) -> None:
         self._came.append(found)
         self._news.set()
 
 
-def read_some(file: IO[bytes]) -> bytes:
+def read_available(file: IO[bytes]) -> bytes:
     """The data that is available now, without waiting for a full buffer."""
     try:
         number = file.fileno()

@@ -12,11 +12,11 @@ import click
 
 from logeion.cli.kit.common import CliError
 from logeion.cli.kit.progress import ProgressBar
-from logeion.cli.kit.terminal import note
-from logeion.cli.records.feed import read_some, total_bytes
+from logeion.cli.kit.terminal import print_err
+from logeion.cli.records.feed import read_available, total_bytes
 from logeion.cli.records.items import BadLineError, ItemSource
 from logeion.cli.records.record_json import Item
-from logeion.client.producer.record_bytes import BATCH_OVERHEAD, Encoded, size_bound
+from logeion.client.producer.record_bytes import BATCH_OVERHEAD, Encoded, record_size_upper_bound
 from logeion.wire.compression import CODECS
 
 # Each list without one file costs another hash of the input. So only a small input gets these.
@@ -65,16 +65,16 @@ class Checked(NamedTuple):
 def check_sizes(files: Sequence[IO[bytes]], items: ItemSource, limit: int, compression: str) -> None:
     """Raises CliError for a record that alone makes a batch of more than ``limit`` bytes."""
 
-    def check(item: Item) -> None:
-        if may_exceed(size_bound(item.key, item.value, item.headers), limit):
+    def check_record_size(item: Item) -> None:
+        if may_exceed(record_size_upper_bound(item.key, item.value, item.headers), limit):
             size = Encoded([(0, item.key, item.value, item.headers)], CODECS[compression]).size
             if size > limit:
                 raise BadLineError(
-                    f"{items.where}: the record has {size:,} bytes, but the topic takes at most {limit:,}",
+                    f"{items.input_location}: the record has {size:,} bytes, but the topic takes at most {limit:,}",
                     "raise the topic's max.message.bytes, compress with -z, or leave the row out with --skip-row",
                 )
 
-    first_pass(files, items, check)
+    prescan_input(files, items, check_record_size)
 
 
 def may_exceed(size: int, limit: int) -> bool:
@@ -82,7 +82,7 @@ def may_exceed(size: int, limit: int) -> bool:
     return size * 1.2 + 2 * BATCH_OVERHEAD > limit
 
 
-def first_pass(
+def prescan_input(
     files: Sequence[IO[bytes]],
     items: ItemSource | None,
     on_item: Callable[[Item], None] | None = None,
@@ -100,23 +100,23 @@ def first_pass(
                 start = 0 if copy else os.lseek(file.fileno(), 0, os.SEEK_CUR)
                 data = b"-"
                 while data:
-                    data = read_some(file)
+                    data = read_available(file)
                     fingerprint.add(data)
                     if copy:
                         copy.write(data)
                         copy.flush()
-                    for item in () if items is None else items.take(data):
+                    for item in () if items is None else items.parse_chunk(data):
                         records += 1
                         if (size := len(item.value or b"") + len(item.key or b"")) > largest:
                             largest = size
                         if on_item is not None:
                             on_item(item)
-                    progress.at(fingerprint.size, "reading" if items is None else f"{records:,} rows checked")
+                    progress.update(fingerprint.size, "reading" if items is None else f"{records:,} rows checked")
                 again.append(copy or file)
                 os.lseek(again[-1].fileno(), start, os.SEEK_SET)
     except BadLineError as error:
         for text in items.notes if items else ():
-            note(f"note: {text}")
+            print_err(f"note: {text}")
         raise CliError(f"{error}; nothing is published", error.hint) from error
     except OSError as error:
         raise CliError(

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
-from logeion.cli.kit.common import count
+from logeion.cli.kit.common import format_count
 from logeion.cli.records.lines import Lines, UnreadableError
 from logeion.cli.records.objects import Objects
-from logeion.cli.records.record_json import Encode, Item, read_line
+from logeion.cli.records.record_json import Encode, Item, parse_record_line
 from logeion.schemas.errors import PayloadError
 from logeion.wire.error_base import Portable
 
@@ -41,7 +41,7 @@ class Form(NamedTuple):
     headers: Sequence[tuple[str, bytes | None]] = ()
 
     @property
-    def plain(self) -> bool:
+    def is_plain_lines(self) -> bool:
         """Whether each line is a value as it stands, even an empty line."""
         return not self.json and self.separator is None and self.encode_value is None
 
@@ -52,10 +52,10 @@ class ItemSource(Protocol):
     notes: list[str]
 
     @property
-    def where(self) -> str:
+    def input_location(self) -> str:
         """The place, for messages, of the record that was returned last."""
 
-    def take(self, data: bytes) -> Iterator[Item]:
+    def parse_chunk(self, data: bytes) -> Iterator[Item]:
         """The records in the next part of a file. An empty part ends the file. Raises BadLineError."""
 
 
@@ -73,25 +73,25 @@ class Items:
         self._left: list[bytes] = []  # lines that were not returned yet, the next one last
 
     @property
-    def where(self) -> str:
+    def input_location(self) -> str:
         """The place, for messages, of the line that was returned last."""
         name = self._names[self._file]
         return f"line {self._number}" + (f" of {name}" if name else "")
 
     @property
-    def begun(self) -> bool:
+    def has_partial_record(self) -> bool:
         """Whether only a part of the last line has been read."""
-        return self._lines.begun or self._objects.begun
+        return self._lines.has_partial_line or self._objects.has_partial_object
 
-    def take(self, data: bytes) -> Iterator[Item]:
+    def parse_chunk(self, data: bytes) -> Iterator[Item]:
         """The records in the next part of the text. An empty part ends the text.
 
         Raises BadLineError after it has yielded the records before the bad line.
         """
-        self._read(data)
+        self._buffer_lines(data)
         left, form = self._left, self._form
         key, headers, partition = form.key, list(form.headers) or (), form.partition
-        read = None if form.plain else self._json if form.json else self._text
+        read = None if form.is_plain_lines else self._parse_json_line if form.json else self._parse_text_line
         while left:
             self._number += 1
             line = left.pop()
@@ -100,77 +100,77 @@ class Items:
             elif line and (item := read(line)) is not None:
                 yield item._replace(headers=[*item.headers, *headers]) if headers else item
         if not data:
-            self._end()
+            self._finish_file()
 
-    def skip(self, data: bytes | None = None) -> int:
-        """Drops the records that ``take`` has not returned, and those of ``data`` if given. Returns their count."""
+    def skip_remaining(self, data: bytes | None = None) -> int:
+        """Drops the records that ``parse_chunk`` has not returned, and those of ``data`` if given. Returns their count."""
         if data is not None:
             with suppress(BadLineError):
-                self._read(data)
+                self._buffer_lines(data)
             if not data:
-                self._end()
-        plain = self._form.plain
+                self._finish_file()
+        plain = self._form.is_plain_lines
         some = sum(plain or bool(line.strip()) for line in self._left)
         self._left.clear()
         return some
 
-    def _read(self, data: bytes) -> None:
+    def _buffer_lines(self, data: bytes) -> None:
         try:
-            lines = self._lines.feed(data) if data else self._lines.end()
+            lines = self._lines.feed(data) if data else self._lines.flush()
             if self._form.json:
-                lines = self._objects.join(lines) + ([] if data else self._objects.end())
+                lines = self._objects.join_multiline_objects(lines) + ([] if data else self._objects.flush())
         except UnreadableError as error:
             self._number += 1
-            raise BadLineError(f"{self.where}: {error}", error.hint) from None
+            raise BadLineError(f"{self.input_location}: {error}", error.hint) from None
         lines.reverse()
         self._left[:0] = lines
 
-    def _end(self) -> None:
+    def _finish_file(self) -> None:
         lines, name = self._lines, self._names[self._file] or "the text"
         if lines.encoding is not None:
-            self.notes.append(f"{name} is {lines.encoding}; published as UTF-8: {count(self._number, 'line')}")
-        if lines.blank_end and self._number > 1 and self._form.plain:
+            self.notes.append(f"{name} is {lines.encoding}; published as UTF-8: {format_count(self._number, 'line')}")
+        if lines.blank_end and self._number > 1 and self._form.is_plain_lines:
             self.notes.append(f"the last line of {name} is empty: it was published as an empty record")
         if lines.carriage_returns:
             self.notes.append(f"{name} was published as one record: a carriage return alone does not end a line")
         self._lines, self._number = Lines(), 0
         self._file += 1
 
-    def _text(self, line: bytes) -> Item | None:
+    def _parse_text_line(self, line: bytes) -> Item | None:
         form = self._form
         if form.separator is None:
             item = Item(line, form.key, (), form.partition) if line.strip() else None
-        elif (item := self._keyed(line)) is not None and form.encode_key is not None:
-            item = item._replace(key=self._encoded(form.encode_key, item.key or b"", "the key of "))
+        elif (item := self._parse_key_value_line(line)) is not None and form.encode_key is not None:
+            item = item._replace(key=self._encode_with_schema(form.encode_key, item.key or b"", "the key of "))
         if item is not None and form.encode_value is not None:
-            item = item._replace(value=self._encoded(form.encode_value, item.value or b"", ""))
+            item = item._replace(value=self._encode_with_schema(form.encode_value, item.value or b"", ""))
         return item
 
-    def _encoded(self, encode: Encode, text: bytes, part: str) -> bytes | None:
+    def _encode_with_schema(self, encode: Encode, text: bytes, part: str) -> bytes | None:
         try:
             return encode(text)
         except ValueError as cause:
             hint = _layout_hint(text.strip(), str(cause)) or BY_SCHEMA
-            raise BadLineError(f"{part}{self.where}: {cause}", hint) from None
+            raise BadLineError(f"{part}{self.input_location}: {cause}", hint) from None
 
-    def _keyed(self, line: bytes) -> Item | None:
+    def _parse_key_value_line(self, line: bytes) -> Item | None:
         assert self._form.separator is not None
         key, found, value = line.partition(self._form.separator)
         if not found:
             if not line.strip():
                 return None
             separator = self._form.separator.decode(errors="backslashreplace")
-            raise BadLineError(f"{self.where} has no {separator!r}", "correct the line, or leave out -K")
+            raise BadLineError(f"{self.input_location} has no {separator!r}", "correct the line, or leave out -K")
         return tuple.__new__(Item, (value, key, (), self._form.partition, None))
 
-    def _json(self, line: bytes) -> Item | None:
+    def _parse_json_line(self, line: bytes) -> Item | None:
         if not line.strip():
             return None
         try:
-            item = read_line(line, self._form.encode_key, self._form.encode_value)
+            item = parse_record_line(line, self._form.encode_key, self._form.encode_value)
         except ValueError as cause:
             hint = BY_SCHEMA if isinstance(cause, PayloadError) else _json_hint(line.strip(), str(cause))
-            raise BadLineError(f"{self.where}: {cause}", hint) from None
+            raise BadLineError(f"{self.input_location}: {cause}", hint) from None
         if self._form.partition is not None:
             item = item._replace(partition=self._form.partition)
         if item.key is None and self._form.key is not None:

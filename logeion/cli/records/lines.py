@@ -33,7 +33,7 @@ class UnreadableError(Portable, ValueError):
 
 
 class Lines:
-    """The lines of one text: call ``feed`` with each piece, then ``end``. Both raise UnreadableError.
+    """The lines of one text: call ``feed`` with each piece, then ``flush``. Both raise UnreadableError.
 
     ``encoding`` is the encoding that was converted to UTF-8 (None: no conversion). ``blank_end`` says whether the last
     line was empty.
@@ -51,7 +51,7 @@ class Lines:
         self._any = False
 
     @property
-    def begun(self) -> bool:
+    def has_partial_line(self) -> bool:
         """Whether there is an unfinished line."""
         return bool(self._pieces or self._head)
 
@@ -62,15 +62,15 @@ class Lines:
             if any(len(data) < len(mark) and mark.startswith(data) for mark, _, _ in MARKS):
                 self._head = data
                 return []
-            data = self._begin(data)
-        return self._cut(self._decoded(data) if self._decoder is not None else data)
+            data = self._detect_encoding(data)
+        return self._split_lines(self._transcode_to_utf8(data) if self._decoder is not None else data)
 
-    def end(self) -> list[bytes]:
+    def flush(self) -> list[bytes]:
         """The last line, if it has no line end."""
         head, self._head = self._head, None
-        lines = self._cut(self._begin(head)) if head else []
+        lines = self._split_lines(self._detect_encoding(head)) if head else []
         if self._decoder is not None:
-            lines += self._cut(self._decoded(b"", final=True))
+            lines += self._split_lines(self._transcode_to_utf8(b"", final=True))
         if self._pieces:
             last = b"".join(self._pieces)
             self.blank_end = False
@@ -79,7 +79,7 @@ class Lines:
             self._pieces = []
         return lines
 
-    def _begin(self, data: bytes) -> bytes:
+    def _detect_encoding(self, data: bytes) -> bytes:
         """Recognises the encoding. Returns the data without the mark."""
         self._head = None
         for mark, name, codec in MARKS:
@@ -88,13 +88,13 @@ class Lines:
                     self.encoding = name
                     self._decoder = codecs.getincrementaldecoder(codec)()
                 return data[len(mark) :]
-        if (kind := _unmarked(data[:LOOKED_AT])) is not None:
+        if (kind := _guess_utf16_without_bom(data[:LOOKED_AT])) is not None:
             raise UnreadableError(
                 f"the text is {kind} without a byte-order mark", f"convert it to UTF-8 first: iconv -f {kind} -t UTF-8"
             )
         return data
 
-    def _decoded(self, data: bytes, final: bool = False) -> bytes:
+    def _transcode_to_utf8(self, data: bytes, final: bool = False) -> bytes:
         assert self._decoder is not None
         try:
             return self._decoder.decode(data, final).encode()
@@ -104,14 +104,14 @@ class Lines:
                 "save the text as UTF-8",
             ) from None
 
-    def _cut(self, data: bytes) -> list[bytes]:
+    def _split_lines(self, data: bytes) -> list[bytes]:
         end = data.rfind(b"\n")
         if end < 0:
-            self._hold(data)
+            self._buffer_partial_line(data)
             return []
         whole = b"".join((*self._pieces, data[:end]))
         self._pieces, self._held, self._any = [], 0, True
-        self._hold(data[end + 1 :])
+        self._buffer_partial_line(data[end + 1 :])
         if b"\r" in whole or whole.endswith(b"\r"):
             whole = whole.replace(b"\r\n", b"\n")
             whole = whole.removesuffix(b"\r")
@@ -119,7 +119,7 @@ class Lines:
         self.blank_end = not lines[-1]
         return lines
 
-    def _hold(self, data: bytes) -> None:
+    def _buffer_partial_line(self, data: bytes) -> None:
         if not data:
             return
         self._held += len(data)
@@ -128,7 +128,7 @@ class Lines:
         self._pieces.append(data)
 
 
-def _unmarked(head: bytes) -> str | None:
+def _guess_utf16_without_bom(head: bytes) -> str | None:
     """UTF-16LE or UTF-16BE if nearly every other byte is zero, as in Latin text."""
     first, second = head[::2], head[1::2]
     if len(second) < 4:
@@ -143,7 +143,7 @@ def _unmarked(head: bytes) -> str | None:
 ESCAPES = {"t": b"\t", "n": b"\n", "r": b"\r", "0": b"\0", "\\": b"\\"}
 
 
-def separator(text: str) -> bytes:
+def unescape_separator(text: str) -> bytes:
     """The bytes of a text with escapes: ``\\t`` is a tab, ``\\x1f`` a byte, ``\\\\`` a backslash."""
     found = bytearray()
     at = 0

@@ -20,29 +20,29 @@ class Objects:
         self._open = bytearray()
 
     @property
-    def begun(self) -> bool:
+    def has_partial_object(self) -> bool:
         """Whether an object lacks its end."""
         return bool(self._open)
 
-    def join(self, lines: list[bytes]) -> list[bytes]:
+    def join_multiline_objects(self, lines: list[bytes]) -> list[bytes]:
         """As many lines as were given. Raises UnreadableError."""
         if not self._open and b"{" not in lines:
             return lines
-        return [self._take(line) if self._open or line == b"{" else line for line in lines]
+        return [self._append_line(line) if self._open or line == b"{" else line for line in lines]
 
-    def end(self) -> list[bytes]:
+    def flush(self) -> list[bytes]:
         """The object that lacks its end, if there is one."""
         rest, self._open = bytes(self._open), bytearray()
         return [rest] if rest else []
 
-    def _take(self, line: bytes) -> bytes:
+    def _append_line(self, line: bytes) -> bytes:
         if len(self._open) + len(line) > self._max:
             self._open = bytearray()
             raise UnreadableError(f"an object is longer than {self._max // 2**20} MiB", "end it with the line }")
         self._open += line + b"\n"
         if line.rstrip() != b"}":
             return b""
-        [whole] = self.end()
+        [whole] = self.flush()
         with suppress(ValueError, RecursionError):  # the reader of the line says what is wrong
             return msgspec.json.format(whole, indent=-1)
         return whole

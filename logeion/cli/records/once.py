@@ -15,13 +15,13 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 from logeion.cli.kit.common import CliError, as_cli_error
-from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import note
+from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.terminal import print_err
 from logeion.cli.records.first_pass import Fingerprint
 from logeion.cli.records.publishing import Publishing
-from logeion.client.admin.probe import records_ends
+from logeion.client.admin.probe import fetch_record_end_offsets
 from logeion.client.consumer.group_offsets import GroupOffsets
-from logeion.client.consumer.scan import for_each
+from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.errors import TransactionError
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
@@ -34,7 +34,7 @@ from logeion.errors import (
     TransactionalIdAuthorizationFailedError,
 )
 from logeion.wire.apis import HeartbeatRequest, HeartbeatResponse
-from logeion.wire.receipts import add_topic, receipt_name
+from logeion.wire.receipts import receipt_group_name, receipt_name_with_topic
 
 # After a kill, readers of committed records wait for the timeout or for the second try. So a small input gets a short
 # timeout. The longest is what brokers allow by default.
@@ -56,7 +56,7 @@ class Once:
         needed_s = fingerprint.size // BYTES_PER_S + len(fingerprint.files) // FILES_PER_S
         self._timeout_s = timeout_s or min(LONGEST_S, SHORTEST_S + needed_s)
 
-    def summary(self) -> str:
+    def format_commit_status(self) -> str:
         """What has become of the input, after an error."""
         if self.committed:
             return "the transaction is committed"
@@ -67,8 +67,10 @@ class Once:
     async def publish(self, cluster: Cluster, publishing: Publishing, settings: dict[str, Any]) -> None:
         """Publishes the files that no earlier try has published. Raises CliError and BadLineError."""
         topic_id = (await cluster.topic(self._topic)).topic_id
-        own = [receipt_name(digest, self._topic, topic_id) for digest in self._fingerprint.files]
-        joined = {at: receipt_name(digest, self._topic, topic_id) for at, digest in self._fingerprint.joined.items()}
+        own = [receipt_group_name(digest, self._topic, topic_id) for digest in self._fingerprint.files]
+        joined = {
+            at: receipt_group_name(digest, self._topic, topic_id) for at, digest in self._fingerprint.joined.items()
+        }
         if not own:
             return
         settings = settings | {
@@ -81,23 +83,23 @@ class Once:
                 await fencing.transactions.begin(())
 
         try:
-            other = [add_topic(name, self._topic) for name in own]
-            if not await _try_name(cluster, joined[len(own) - 1, -1], fence):
+            other = [receipt_name_with_topic(name, self._topic) for name in own]
+            if not await _fence_if_authorized(cluster, joined[len(own) - 1, -1], fence):
                 own, other = other, own
             self._other_names = dict(zip(own, other, strict=True))
-            found = await self._receipts(cluster, own, stable=False)
+            found = await self._find_existing_receipts(cluster, own, stable=False)
             unknown = [name for name in own if found.isdisjoint((name, self._other_names[name]))]
             name, *others = dict.fromkeys(unknown or own[:1])
             async with Producer(cluster, transactional_id=name, **settings) as producer:
                 await producer.prepare(self._topic)
                 await producer.transactions.begin(())  # ends the transaction of an earlier try
-                await for_each(others, fence)
-                if not (new := await self._choose(cluster, publishing, own, joined)):
+                await for_each_concurrently(others, fence)
+                if not (new := await self._select_unpublished_files(cluster, publishing, own, joined)):
                     return
-                await self._send(cluster, producer, publishing, new)
+                await self._send_files_and_receipts(cluster, producer, publishing, new)
                 # A try that begins from now on waits for these receipts. One that began meanwhile must end here.
-                await for_each(new.keys() - {name}, fence)
-                await self._check_new(cluster, new, stable=False)
+                await for_each_concurrently(new.keys() - {name}, fence)
+                await self._check_not_yet_published(cluster, new, stable=False)
                 self._committing = True
                 await producer.transactions.commit()
                 self.committed = True
@@ -112,12 +114,12 @@ class Once:
                     f"unless two commands have the same file, the transaction has taken more than {self._timeout_s} s: "
                     "raise --transaction-timeout, or split the file"
                 )
-            raise CliError(f"{shown.message}; {self.summary()}", hint, shown.exit_code) from error
+            raise CliError(f"{shown.message}; {self.format_commit_status()}", hint, shown.exit_code) from error
 
-    async def _receipts(self, cluster: Cluster, names: Iterable[str], *, stable: bool) -> set[str]:
+    async def _find_existing_receipts(self, cluster: Cluster, names: Iterable[str], *, stable: bool) -> set[str]:
         """Those of these receipts that exist, under either name. ``stable`` waits for those in open transactions."""
         asked = {either for name in names for either in (name, self._other_names.get(name, name))}
-        found = await GroupOffsets(cluster).committed_of(asked - self._hidden, [self._first], stable=stable)
+        found = await GroupOffsets(cluster).committed_for_groups(asked - self._hidden, [self._first], stable=stable)
         for name, offsets in found.items():
             if isinstance(offsets, GroupAuthorizationFailedError) and name not in self._other_names:
                 self._hidden.add(name)
@@ -125,60 +127,65 @@ class Once:
                 raise offsets
         return {name for name, offsets in found.items() if offsets} - self._hidden
 
-    async def _offsets(self, cluster: Cluster) -> dict[TopicPartition, int]:
+    async def _receipt_offsets(self, cluster: Cluster) -> dict[TopicPartition, int]:
         """A receipt's offset. Any would do, but a late one shows little lag."""
-        return {self._first: (await records_ends(cluster, [self._first])).get(self._first, 0)}
+        return {self._first: (await fetch_record_end_offsets(cluster, [self._first])).get(self._first, 0)}
 
-    async def _choose(
+    async def _select_unpublished_files(
         self, cluster: Cluster, publishing: Publishing, own: list[str], joined: dict[tuple[int, int], str]
     ) -> dict[str, int]:
         """The positions of the new files, by receipt. Renews the other files' receipts, so that these do not expire."""
         if joined[0, -1] in self._hidden:
             joined = {}  # each would be refused too, in a request of its own
-        found = await self._receipts(cluster, [*own, *joined.values()], stable=True)
+        found = await self._find_existing_receipts(cluster, [*own, *joined.values()], stable=True)
         # Earlier versions wrote one receipt for all files of a command.
         shared = [(last, gap, name) for (last, gap), name in joined.items() if name in found]
         new: dict[str, int] = {}
         for at, (name, file) in enumerate(zip(own, publishing.names, strict=True)):
             groups = [*found & {self._other_names[name]}, *(group for last, gap, group in shared if gap != at <= last)]
             if groups or name in found:
-                delete = again("group delete " + " ".join(dict.fromkeys([name, *groups])))
+                delete = format_cli_command("group delete " + " ".join(dict.fromkeys([name, *groups])))
                 what = file if len(own) > 1 else "this input"
-                note(f"note: {what} is already in {self._topic}; `{delete}` allows it again")
+                print_err(f"note: {what} is already in {self._topic}; `{delete}` allows it again")
             elif new.setdefault(name, at) != at:
-                note(f"note: {file} is left out, because it has the same bytes as {publishing.names[new[name]]}")
+                print_err(f"note: {file} is left out, because it has the same bytes as {publishing.names[new[name]]}")
         if published := set(own) - new.keys():
-            calls, offsets = GroupOffsets(cluster), await self._offsets(cluster)
-            await for_each(published, lambda name: calls.commit(name, offsets))
+            calls, offsets = GroupOffsets(cluster), await self._receipt_offsets(cluster)
+            await for_each_concurrently(published, lambda name: calls.commit(name, offsets))
         if new and self._hidden:
-            note("note: imports with other permissions are not checked: this user may not describe their receipts")
+            print_err("note: imports with other permissions are not checked: this user may not describe their receipts")
         return new
 
-    async def _send(self, cluster: Cluster, producer: Producer, publishing: Publishing, new: dict[str, int]) -> None:
+    async def _send_files_and_receipts(
+        self, cluster: Cluster, producer: Producer, publishing: Publishing, new: dict[str, int]
+    ) -> None:
         sent = Fingerprint()
-        publishing.keep(list(new.values()))
+        publishing.keep_only_files(list(new.values()))
         publishing.on_read = sent.add
         await publishing.run(producer)
         if sent.files != [self._fingerprint.files[at] for at in new.values()]:
-            raise CliError(f"the input has changed meanwhile; {self.summary()}", "wait until the file is written")
-        offsets = await self._offsets(cluster)
-        await self._check_new(cluster, new, stable=True)
+            raise CliError(
+                f"the input has changed meanwhile; {self.format_commit_status()}", "wait until the file is written"
+            )
+        offsets = await self._receipt_offsets(cluster)
+        await self._check_not_yet_published(cluster, new, stable=True)
         for name in new:
             await producer.transactions.send_offsets(offsets, name)
 
-    async def _check_new(self, cluster: Cluster, names: Iterable[str], *, stable: bool) -> None:
-        if await self._receipts(cluster, names, stable=stable):
+    async def _check_not_yet_published(self, cluster: Cluster, names: Iterable[str], *, stable: bool) -> None:
+        if await self._find_existing_receipts(cluster, names, stable=stable):
             raise CliError(
-                f"another command has published one of the files meanwhile; {self.summary()}", "run this one again"
+                f"another command has published one of the files meanwhile; {self.format_commit_status()}",
+                "run this one again",
             )
 
 
-async def _try_name(cluster: Cluster, name: str, fence: Callable[[str], Awaitable[None]]) -> bool:
+async def _fence_if_authorized(cluster: Cluster, name: str, fence: Callable[[str], Awaitable[None]]) -> bool:
     """Whether the user may use this name as a group and as a transactional id. If so, the id is now fenced."""
     # A heartbeat needs the same permission on a group as a commit, but creates no group.
     request = HeartbeatRequest(group_id=name, member_id="none")
     try:
-        answer = await GroupOffsets(cluster).ask(name, _HEARTBEAT, request, HeartbeatResponse)
+        answer = await GroupOffsets(cluster).call_coordinator(name, _HEARTBEAT, request, HeartbeatResponse)
         if answer.error_code == GroupAuthorizationFailedError.code:
             return False
         await fence(name)

@@ -14,14 +14,14 @@ from logeion.cli.kit.common import (
     CliError,
     as_cli_error,
     connection_options,
-    count,
+    format_count,
     output_option,
     print_json,
     run_client,
 )
 from logeion.cli.kit.paths import UserFile
-from logeion.cli.kit.registry import registry_option, run_registry
-from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin
+from logeion.cli.kit.registry import registry_option, run_with_registry
+from logeion.cli.kit.terminal import print_err, stdin_is_terminal, stdout_is_terminal
 from logeion.cli.records.csv_options import csv_options, reader_options
 
 if TYPE_CHECKING:
@@ -38,22 +38,24 @@ if TYPE_CHECKING:
 TERMINATED = 143
 
 
-def _separator(context: click.Context, option: click.Parameter, text: str | None) -> bytes | None:
-    from logeion.cli.records.lines import separator
+def _parse_separator(context: click.Context, option: click.Parameter, text: str | None) -> bytes | None:
+    from logeion.cli.records.lines import unescape_separator
 
     if text is None:
         return None
     if not text:
         raise click.BadParameter("the separator is empty; write the text between key and value, such as ':'")
-    return separator(text)
+    return unescape_separator(text)
 
 
-def _bytes(context: click.Context, option: click.Parameter, text: str | None) -> bytes | None:
+def _argument_to_bytes(context: click.Context, option: click.Parameter, text: str | None) -> bytes | None:
     """The bytes of the argument as they were typed: a key may be no valid text."""
     return None if text is None else os.fsencode(text)
 
 
-def _headers(context: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> list[tuple[str, bytes | None]]:
+def _parse_headers(
+    context: click.Context, option: click.Parameter, texts: tuple[str, ...]
+) -> list[tuple[str, bytes | None]]:
     headers = []
     for text in texts:
         name, equals, value = text.partition("=")
@@ -71,16 +73,16 @@ def _headers(context: click.Context, option: click.Parameter, texts: tuple[str, 
     help="Each line is a value; json: each object is a record, as consume -o json, kcat -J or rpk write it; "
     "csv: each row becomes a JSON object.",
 )  # fmt: skip
-@click.option("-k", "--key", callback=_bytes, help="The key of every record.")
+@click.option("-k", "--key", callback=_argument_to_bytes, help="The key of every record.")
 @click.option(
     "-K",
     "--key-separator",
     metavar="TEXT",
-    callback=_separator,
+    callback=_parse_separator,
     help=r"Each line is a key, TEXT and a value; '\t' is a tab.",
 )
 @click.option(
-    "-H", "--header", "headers", multiple=True, metavar="NAME=VALUE", callback=_headers,
+    "-H", "--header", "headers", multiple=True, metavar="NAME=VALUE", callback=_parse_headers,
     help="Add this header to every record; may be repeated. NAME alone has no value.",
 )  # fmt: skip
 @click.option("-p", "--partition", type=click.IntRange(min=0), help="Publish to this partition.  [default: by key]")
@@ -169,40 +171,44 @@ def produce(
         raise click.UsageError("--key-subject needs keys: add -k, -K, --key-column or --input json")
     subjects: tuple[Subject | None, Subject | None] = None, None
     if subject is not None or key_subject is not None:
-        subjects = run_registry(bootstrap, timeout_s, partial(_subjects, subject, schema_version, message, key_subject))
-    if not files and person_at_stdin():
-        note("type a record on each line; end with Ctrl-D")
+        subjects = run_with_registry(
+            bootstrap, timeout_s, partial(_load_subjects, subject, schema_version, message, key_subject)
+        )
+    if not files and stdin_is_terminal():
+        print_err("type a record on each line; end with Ctrl-D")
     # A service may run with stdin closed. That counts as empty input.
     sources: Sequence[IO[bytes]] = files or ((sys.stdin.buffer,) if sys.stdin is not None else ())
     names = [file.name if files else "" for file in sources]
-    items = _source(Form(form == "json", key_separator, key, partition, headers=headers), options, *subjects)
+    items = _make_parser_factory(
+        Form(form == "json", key_separator, key, partition, headers=headers), options, *subjects
+    )
     if dry_run:
-        from logeion.cli.records.dry_run import show
+        from logeion.cli.records.dry_run import print_preview
 
-        show(topic, sources, items(names), output == "json")
+        print_preview(topic, sources, items(names), output == "json")
         return
     rows, once, largest = None, None, 0
     if transaction or (options is not None and total_bytes(sources) is not None):
-        from logeion.cli.records.first_pass import first_pass
+        from logeion.cli.records.first_pass import prescan_input
         from logeion.cli.records.once import Once
 
         reader = None if options is None else items(names)
-        sources, fingerprint, rows, largest = first_pass(sources, reader, joins=transaction)
+        sources, fingerprint, rows, largest = prescan_input(sources, reader, joins=transaction)
         once = Once(topic, fingerprint, transaction_timeout) if transaction else None
     # The place of each record is only printed for input that is typed or piped, not for files.
-    each = on_terminal() and total_bytes(sources) is None and output != "json"
+    each = stdout_is_terminal() and total_bytes(sources) is None and output != "json"
     publishing = Publishing(topic, sources, names, items, each)
     outcome = publishing.outcome
 
-    async def work(cluster: Cluster) -> None:
-        from logeion.cli.kit.names import named, topic_to_write
+    async def publish_input(cluster: Cluster) -> None:
+        from logeion.cli.kit.names import auto_create_topic, resolve_partitions
         from logeion.client.admin.retention import DueRecords
         from logeion.client.producer.producer import Producer
 
         publishing.due_records = DueRecords(cluster)
-        await topic_to_write(cluster, topic)
+        await auto_create_topic(cluster, topic)
         if partition is not None:
-            await named(cluster, [f"{topic}:{partition}"])
+            await resolve_partitions(cluster, [f"{topic}:{partition}"])
         settings: dict[str, Any] = {
             "acks": acks if acks == "all" else int(acks),
             "compression_type": compression,
@@ -213,55 +219,55 @@ def produce(
             return
         if rows:
             from logeion.cli.records.first_pass import check_sizes, may_exceed
-            from logeion.client.producer.record_bytes import size_bound
-            from logeion.client.producer.too_large import limit_of
+            from logeion.client.producer.record_bytes import record_size_upper_bound
+            from logeion.client.producer.too_large import fetch_max_message_bytes
 
-            limit = await limit_of(cluster, topic)
-            if limit is not None and may_exceed(largest + size_bound(None, None, headers), limit):
+            limit = await fetch_max_message_bytes(cluster, topic)
+            if limit is not None and may_exceed(largest + record_size_upper_bound(None, None, headers), limit):
                 check_sizes(sources, items(names), limit, compression)
         async with Producer(cluster, **settings) as producer:
             await producer.prepare(topic)
             await publishing.run(producer)
 
-    def summary() -> str:
+    def format_summary() -> str:
         if rows is not None:
-            outcome.of_total(rows)
-        return outcome.summary() if once is None else once.summary()
+            outcome.set_total_records(rows)
+        return outcome.format_summary() if once is None else once.format_commit_status()
 
     try:
-        run_client(bootstrap, timeout_s, work)
+        run_client(bootstrap, timeout_s, publish_input)
     except KeyboardInterrupt:
-        note(f"interrupted: {summary()}")
+        print_err(f"interrupted: {format_summary()}")
         raise
     except CancelledError:
-        note(f"terminated: {summary()}")
+        print_err(f"terminated: {format_summary()}")
         sys.exit(TERMINATED)
     except BadLineError as error:
-        raise CliError(f"{error}; {summary()}", error.hint) from error
+        raise CliError(f"{error}; {format_summary()}", error.hint) from error
     finally:
         for text in publishing.items.notes:
-            note(f"note: {text}")
+            print_err(f"note: {text}")
         if output == "json":
             published = outcome.published if once is None or once.committed else 0
             print_json({"topic": topic, "records": published, "failed": outcome.failed})
     if output != "json" and not each:
-        note(f"{count(outcome.published, 'record')} -> {topic}")
-    _raise_refused(outcome)
+        print_err(f"{format_count(outcome.published, 'record')} -> {topic}")
+    _raise_if_records_failed(outcome)
 
 
-async def _subjects(
+async def _load_subjects(
     subject: str | None, version: int | None, message: str | None, key_subject: str | None, registry: Registry
 ) -> tuple[Subject | None, Subject | None]:
     """The subjects of values and of keys."""
-    from logeion.cli.records.encoding import look_up
+    from logeion.cli.records.encoding import load_subject
 
     return (
-        None if subject is None else await look_up(registry, subject, version, message),
-        None if key_subject is None else await look_up(registry, key_subject),
+        None if subject is None else await load_subject(registry, subject, version, message),
+        None if key_subject is None else await load_subject(registry, key_subject),
     )
 
 
-def _source(
+def _make_parser_factory(
     form: Form, options: Options | None, values: Subject | None, keys: Subject | None
 ) -> Callable[[Sequence[str]], ItemSource]:
     """A function that makes a reader for one pass over the files of these names."""
@@ -276,13 +282,13 @@ def _source(
     if options is None:
         return partial(Items, form=form)
     from logeion.cli.records.csv_items import CsvItems
-    from logeion.cli.records.csv_subjects import by_subjects
+    from logeion.cli.records.csv_subjects import apply_subject_schemas
 
-    typed, value, key = by_subjects(options, values, keys)
+    typed, value, key = apply_subject_schemas(options, values, keys)
     return lambda names: CsvItems(names, form, typed, value, key)
 
 
-def _raise_refused(outcome: Outcome) -> None:
+def _raise_if_records_failed(outcome: Outcome) -> None:
     if outcome.first_error is None:
         return
     shown = as_cli_error(outcome.first_error)

@@ -9,9 +9,9 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import IO
 
-from logeion.cli.kit.hints import again
+from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.progress import ProgressBar
-from logeion.cli.kit.terminal import flush, note, say
+from logeion.cli.kit.terminal import flush, print_err, print_out
 from logeion.cli.records.feed import Feed, total_bytes
 from logeion.cli.records.items import BadLineError, Items, ItemSource
 from logeion.cli.records.outcome import Outcome
@@ -20,7 +20,7 @@ from logeion.client.admin.retention import DueRecords
 from logeion.client.errors import BufferFullError, said
 from logeion.client.producer.batches import OutgoingBatch
 from logeion.client.producer.producer import Delivery, Producer
-from logeion.client.producer.record_bytes import size_bound
+from logeion.client.producer.record_bytes import record_size_upper_bound
 from logeion.errors import UnknownTopicOrPartitionError
 
 # The time after Ctrl-C, in seconds, for outstanding answers and for counting the rest of a file.
@@ -57,7 +57,7 @@ class Publishing:
         self._said: list[Delivery] = []
         self._warned = each  # with ``each`` every refused record is reported anyway
 
-    def keep(self, positions: Sequence[int]) -> None:
+    def keep_only_files(self, positions: Sequence[int]) -> None:
         """Leaves out all other files. Call it before ``run``."""
         self._sources, self.names = [self._sources[at] for at in positions], [self.names[at] for at in positions]
         self.items, self._total = self._items_of(self.names), total_bytes(self._sources)
@@ -80,30 +80,30 @@ class Publishing:
             await producer.flush()
         except BadLineError:
             await producer.flush()
-            await self._count_rest(feed)
+            await self._count_unsent_records(feed)
             raise
         except asyncio.CancelledError:
             # Before Python 3.11.3, a timeout in a cancelled task raises CancelledError.
             with suppress(TimeoutError, asyncio.CancelledError):
                 async with asyncio.timeout(LAST_ANSWERS_S):
                     await producer.flush()
-            self.outcome.give_up()
-            await self._count_rest(feed)
+            self.outcome.count_rest_as_unanswered()
+            await self._count_unsent_records(feed)
             await producer.close(flush=False, told=True)
             raise
         finally:
-            self.outcome.give_up()
+            self.outcome.count_rest_as_unanswered()
 
     async def _publish(self, producer: Producer, feed: Feed, progress: ProgressBar) -> None:
         outcome, topic, place = self.outcome, self._topic, producer.place
         done, clock = 0, time.monotonic
-        while (piece := await self._next(feed)) is not None:
+        while (piece := await self._read_next_chunk(feed)) is not None:
             oldest = now = time.time_ns() // 1_000_000
             if self.on_read is not None:
                 self.on_read(piece)
             outcome.unsent = 1  # the current record
             turn_at = clock() + TURN_S
-            for item in self.items.take(piece):
+            for item in self.items.parse_chunk(piece):
                 if clock() > turn_at:
                     await asyncio.sleep(0)
                     turn_at = clock() + TURN_S
@@ -115,36 +115,38 @@ class Publishing:
                 try:
                     batch, index = place(topic, value, key, headers, partition, stamp)
                 except (BufferFullError, UnknownTopicOrPartitionError):
-                    batch, index = await self._place(producer, item, stamp)
-                outcome.add(batch, index)
+                    batch, index = await self._wait_and_append_record(producer, item, stamp)
+                outcome.track_record(batch, index)
                 if self._each:
                     self._said.append(Delivery(batch, index, stamp))
             outcome.unsent = 0
             done += len(piece)
             if self.due_records is not None and (warning := await self.due_records.check_age(topic, now - oldest)):
-                note(f"warning: {warning}")
+                print_err(f"warning: {warning}")
             if self._each:
                 await producer.flush()
-                self._say()
+                self._print_delivery_reports()
             else:
                 await asyncio.sleep(0)
-            outcome.settle()
+            outcome.count_finished_batches()
             if producer.transaction_state is not None:
                 producer.transaction_state.raise_failure()
             if outcome.first_error is not None and not self._warned:
                 self._warned = True
-                note(f"not published: {said(outcome.first_error)}; other records are still being published")
-            progress.at(done, f"{outcome.published:,} records {'sent' if producer.transaction_state else 'published'}")
+                print_err(f"not published: {said(outcome.first_error)}; other records are still being published")
+            progress.update(
+                done, f"{outcome.published:,} records {'sent' if producer.transaction_state else 'published'}"
+            )
 
-    async def _next(self, feed: Feed) -> bytes | None:
+    async def _read_next_chunk(self, feed: Feed) -> bytes | None:
         try:
-            return await feed.next()
+            return await feed.next_chunk()
         except OSError as cause:
             raise BadLineError(
-                f"after {self.items.where}: cannot read on: {cause.strerror}", "check the input"
+                f"after {self.items.input_location}: cannot read on: {cause.strerror}", "check the input"
             ) from cause
 
-    async def _place(self, producer: Producer, item: Item, stamp: int) -> tuple[OutgoingBatch, int]:
+    async def _wait_and_append_record(self, producer: Producer, item: Item, stamp: int) -> tuple[OutgoingBatch, int]:
         """Places a record after waiting for room in the buffer or for metadata of its partition."""
         value, key, headers, partition, _ = item
         if producer.lacks(self._topic, partition):
@@ -153,24 +155,24 @@ class Publishing:
             try:
                 return producer.place(self._topic, value, key, headers, partition, stamp)
             except BufferFullError:
-                await producer.room(size_bound(key, value, headers))
+                await producer.room(record_size_upper_bound(key, value, headers))
             except UnknownTopicOrPartitionError as cause:
-                grow = again(f"topic grow {self._topic} {(partition or 0) + 1}")
+                grow = format_cli_command(f"topic grow {self._topic} {(partition or 0) + 1}")
                 raise BadLineError(
-                    f"{self.items.where}: {cause}", f"`{grow}` adds the partition; or leave the partition out"
+                    f"{self.items.input_location}: {cause}", f"`{grow}` adds the partition; or leave the partition out"
                 ) from cause
 
-    def _say(self) -> None:
+    def _print_delivery_reports(self) -> None:
         for delivery in self._said:
             if (error := delivery.exception()) is not None:
-                note(f"not published: {said(error)}")
+                print_err(f"not published: {said(error)}")
             else:
                 where = delivery.result()
-                say(f"-> {where.topic}[{where.partition}] @ {where.offset if where.offset >= 0 else '?'}")
+                print_out(f"-> {where.topic}[{where.partition}] @ {where.offset if where.offset >= 0 else '?'}")
         self._said.clear()
         flush()
 
-    async def _count_rest(self, feed: Feed) -> None:
+    async def _count_unsent_records(self, feed: Feed) -> None:
         """Counts the records that were not sent.
 
         For a file these are all remaining lines, as far as COUNTING_S allows. For a pipe they are only the lines that
@@ -179,17 +181,17 @@ class Publishing:
         if not isinstance(self.items, Items):
             self.outcome.more = True  # rows of CSV cannot be counted without reading them
             return
-        rest = self.items.skip()
+        rest = self.items.skip_remaining()
         until = time.monotonic() + COUNTING_S
-        while feed.waiting or self._total is not None:
+        while feed.has_chunk_ready or self._total is not None:
             try:
-                data = await feed.next()
+                data = await feed.next_chunk()
             except OSError:
                 break  # only the first error is reported
             if data is None:
                 break
-            rest += self.items.skip(data)
+            rest += self.items.skip_remaining(data)
             if time.monotonic() > until:
                 self.outcome.more = True
                 break
-        self.outcome.unsent += rest + self.items.begun
+        self.outcome.unsent += rest + self.items.has_partial_record

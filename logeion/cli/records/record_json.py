@@ -65,26 +65,28 @@ _decode_text = msgspec.json.Decoder(str | None).decode
 Encode = Callable[[bytes], bytes | None]
 
 
-def read_line(text: bytes, encode_key: Encode | None = None, encode_value: Encode | None = None) -> Item:
+def parse_record_line(text: bytes, encode_key: Encode | None = None, encode_value: Encode | None = None) -> Item:
     """The record of this line. Raises ValueError with the reason if there is none."""
     try:
-        return _item(_decode(text), encode_key, encode_value)
+        return _line_to_item(_decode(text), encode_key, encode_value)
     except RecursionError:
         raise ValueError("the JSON is nested too deeply") from None
     except ValueError:
         if encode_key or encode_value or text.isascii() or not text.startswith(b'{"topic":') or _KCATS not in text:
             raise
     # kcat writes the bytes of a record as they are, also those that are no UTF-8. Latin-1 has a character for each.
-    item = _item(_decode(text.decode("latin-1").encode()), None, None)
-    headers = [(name.encode("latin-1").decode(errors="surrogateescape"), _raw(part)) for name, part in item.headers]
-    return item._replace(value=_raw(item.value), key=_raw(item.key), headers=headers)
+    item = _line_to_item(_decode(text.decode("latin-1").encode()), None, None)
+    headers = [
+        (name.encode("latin-1").decode(errors="surrogateescape"), _utf8_to_latin1(part)) for name, part in item.headers
+    ]
+    return item._replace(value=_utf8_to_latin1(item.value), key=_utf8_to_latin1(item.key), headers=headers)
 
 
-def _raw(part: bytes | None) -> bytes | None:
+def _utf8_to_latin1(part: bytes | None) -> bytes | None:
     return None if part is None else part.decode().encode("latin-1")
 
 
-def _item(line: Line, encode_key: Encode | None, encode_value: Encode | None) -> Item:
+def _line_to_item(line: Line, encode_key: Encode | None, encode_value: Encode | None) -> Item:
     if line.payload:
         if line.value is not _NULL:
             raise ValueError("the object has both `value` and `payload`")
@@ -95,7 +97,7 @@ def _item(line: Line, encode_key: Encode | None, encode_value: Encode | None) ->
     if line.headers_base64 is not None:
         headers = [(name.decode("utf-8", "surrogateescape"), content) for name, content in line.headers_base64]
     elif line.headers is not _NULL:
-        headers = [(name, None if part is None else part.encode()) for name, part in _pairs(line.headers)] or ()
+        headers = [(name, None if part is None else part.encode()) for name, part in _parse_headers(line.headers)] or ()
     # A part that has only its exact bytes stays as it is.
     encode_key = encode_key if line.key_base64 is None or line.key_schema_id is not None else None
     encode_value = encode_value if line.value_base64 is None or line.value_schema_id is not None else None
@@ -106,15 +108,15 @@ def _item(line: Line, encode_key: Encode | None, encode_value: Encode | None) ->
     if line.timestamp is not None and abs(line.timestamp) > TIMESTAMP_MAX:
         raise ValueError(f"the timestamp {line.timestamp} is out of range: write milliseconds since 1970")
     return Item(
-        _part("value", line.value, line.value_base64, line.value_schema_id, encode_value),
-        _part("key", line.key, line.key_base64, line.key_schema_id, encode_key),
+        _encode_key_or_value("value", line.value, line.value_base64, line.value_schema_id, encode_value),
+        _encode_key_or_value("key", line.key, line.key_base64, line.key_schema_id, encode_key),
         headers,
         line.partition,
         line.timestamp,
     )
 
 
-def _pairs(headers: msgspec.Raw) -> Iterable[tuple[str, str | None]]:
+def _parse_headers(headers: msgspec.Raw) -> Iterable[tuple[str, str | None]]:
     """The headers as our pairs, as an object, as rpk's objects, or as kcat's names and values by turns."""
     with suppress(msgspec.ValidationError):
         return _decode_pairs(headers)
@@ -128,7 +130,7 @@ def _pairs(headers: msgspec.Raw) -> Iterable[tuple[str, str | None]]:
     raise ValueError("`headers` must be pairs of a name and a text, or an object of texts")
 
 
-def _part(
+def _encode_key_or_value(
     name: str, given: msgspec.Raw, exact: bytes | None, schema: int | str | None, encode: Encode | None
 ) -> bytes | None:
     if encode is not None:

@@ -41,7 +41,7 @@ class ScenarioStep(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         if (self.target == []) != (self.do == "heal"):
             raise ValueError("heal takes no target" if self.do == "heal" else f"{self.do} needs a target")
 
-    def order(self, name: str) -> Order:
+    def to_fault_order(self, name: str) -> Order:
         """The order, for a load whose topic and group have this name."""
         given = self.target if isinstance(self.target, list) else [self.target]
         targets = [str(item).replace("{topic}", name).replace("{group}", name) for item in given]

@@ -31,7 +31,9 @@ class Load:
         self.seen: list[Seen] = [Seen() for _ in range(settings.partitions)]
         self.errors: list[tuple[float, str]] = []
         self._over = threading.Event()
-        self._threads = [threading.Thread(target=work, daemon=True) for work in (self._write, self._read)]
+        self._threads = [
+            threading.Thread(target=work, daemon=True) for work in (self._produce_loop, self._consume_loop)
+        ]
 
     def __enter__(self) -> Load:
         for thread in self._threads:
@@ -43,13 +45,13 @@ class Load:
         for thread in self._threads:
             thread.join(2 * CLOSE_S)
 
-    def flows_since(self, moment: float) -> bool:
+    def has_traffic_since(self, moment: float) -> bool:
         """Whether each partition was written and read after this moment."""
         return all(
             times and times[-1] > moment for record in self.seen for times in (record.written_at, record.read_at)
         )
 
-    def _write(self) -> None:
+    def _produce_loop(self) -> None:
         producer = self._client.producer(linger_ms=0, max_block_ms=100)
         due = time.monotonic()
         for number in itertools.count():
@@ -58,21 +60,21 @@ class Load:
                 break
             value = (b"%d" % number).ljust(self._settings.record_bytes)
             for partition in range(len(self.seen)):
-                with self._noting_errors():
+                with self._capture_errors():
                     sent = producer.send(self._name, value, partition=partition)
-                    sent.add_callback(self._written, number).add_errback(self._failed)
-        with self._noting_errors():
+                    sent.add_callback(self._on_record_acked, number).add_errback(self._record_error)
+        with self._capture_errors():
             producer.close(CLOSE_S)
 
-    def _written(self, number: int, placed: RecordMetadata) -> None:
+    def _on_record_acked(self, number: int, placed: RecordMetadata) -> None:
         seen = self.seen[placed.partition]
         seen.written[number] = placed.offset
         seen.written_at.append(time.monotonic())
 
-    def _read(self) -> None:
+    def _consume_loop(self) -> None:
         while not self._over.wait(POLL_S):
             with (
-                self._noting_errors(),
+                self._capture_errors(),
                 self._client.consume(self._name, group=self._name, auto_offset_reset="earliest") as records,
             ):
                 while not self._over.is_set():
@@ -85,19 +87,19 @@ class Load:
                         self.seen[record.partition].read_at.append(time.monotonic())
 
     @contextlib.contextmanager
-    def _noting_errors(self) -> Iterator[None]:
+    def _capture_errors(self) -> Iterator[None]:
         try:
             yield
         except LogeionError as error:
-            self._failed(error)
+            self._record_error(error)
 
-    def _failed(self, error: BaseException) -> None:
+    def _record_error(self, error: BaseException) -> None:
         self.errors.append((time.monotonic(), type(error).__name__))
 
-    def read_again(self) -> None:
+    def reread_topic(self) -> None:
         """Read the whole topic: a record that was read during the faults may be gone by now."""
         ends = {at: max([*record.written.values(), *record.read.values()]) for at, record in enumerate(self.seen)}
-        with self._noting_errors(), self._client.consume(self._name, auto_offset_reset="earliest") as records:
+        with self._capture_errors(), self._client.consume(self._name, auto_offset_reset="earliest") as records:
             while (record := records.poll(SILENT_S if ends else POLL_S)) is not None:
                 self.seen[record.partition].kept[record.offset] = int(record.value or -1)
                 if record.offset >= ends.get(record.partition, 0):

@@ -10,10 +10,10 @@ from itertools import pairwise
 
 import msgspec
 
-from logeion.cli.kit.common import count
-from logeion.cli.kit.screen import cell, columns, show
-from logeion.cli.kit.terminal import say
-from logeion.cli.kit.units import time_text
+from logeion.cli.kit.common import format_count
+from logeion.cli.kit.screen import align_columns, print_once, text_cell
+from logeion.cli.kit.terminal import print_out
+from logeion.cli.kit.units import format_duration
 
 # The last record before a fault may come a little before the fault's step begins.
 EARLY_S = 0.05
@@ -71,8 +71,8 @@ def make_report(
 ) -> ScenarioReport:
     """The report of a load that was stopped at ``ended``."""
     starts = [step.began for step in played]
-    writes = _gaps(starts, [record.written_at for record in seen], ended)
-    reads = _gaps(starts, [record.read_at for record in seen], ended)
+    writes = _longest_gap_per_step(starts, [record.written_at for record in seen], ended)
+    reads = _longest_gap_per_step(starts, [record.read_at for record in seen], ended)
     steps = [
         StepReport(
             round(step.began - starts[0], 3),
@@ -84,21 +84,24 @@ def make_report(
         )
         for step, until, write, read in zip(played, [*starts[1:], math.inf], writes, reads, strict=True)
     ]
-    lost = sum(len(_missing(record.written, record.kept) | _missing(record.read, record.kept)) for record in seen)
+    lost = sum(
+        len(_lost_record_numbers(record.written, record.kept) | _lost_record_numbers(record.read, record.kept))
+        for record in seen
+    )
     doubled = sum(len(record.kept) - len(set(record.kept.values())) for record in seen)
     swapped = sum(first > second for record in seen for first, second in pairwise(dict.fromkeys(record.kept.values())))
     wrong = {"lost": lost, "doubled": doubled, "out of order": swapped}
-    problems = [f"{count(number, 'record')} {what}" for what, number in wrong.items() if number]
+    problems = [f"{format_count(number, 'record')} {what}" for what, number in wrong.items() if number]
     if max_gap_ms is not None and (longest := max(*writes, *reads)) > max_gap_ms:
         problems.append(f"a gap of {longest} ms is longer than max_gap_ms = {max_gap_ms}")
     return ScenarioReport(steps, sum(len(record.written) for record in seen), lost, doubled, swapped, problems)
 
 
-def _missing(offsets: Mapping[int, int], kept: Mapping[int, int]) -> set[int]:
+def _lost_record_numbers(offsets: Mapping[int, int], kept: Mapping[int, int]) -> set[int]:
     return {number for number, offset in offsets.items() if kept.get(offset) != number}
 
 
-def _gaps(starts: Sequence[float], partitions: Sequence[Sequence[float]], ended: float) -> list[int]:
+def _longest_gap_per_step(starts: Sequence[float], partitions: Sequence[Sequence[float]], ended: float) -> list[int]:
     """For each step the longest gap that began in it."""
     longest = [0] * len(starts)
     for moments in partitions:
@@ -117,17 +120,17 @@ def print_report(report: ScenarioReport) -> None:
             f"{step.write_gap_ms} ms",
             f"{step.read_gap_ms} ms",
             sum(step.errors.values()),
-            "-" if step.recovered_s is None else time_text(step.recovered_s),
+            "-" if step.recovered_s is None else format_duration(step.recovered_s),
             step.what,
         )
         for step in report.steps
     ]
     heads = (">AT", ">WRITE GAP", ">READ GAP", ">ERRORS", ">RECOVERED", "FAULT")
-    show(lambda width, height: columns(heads, [list(map(cell, row)) for row in rows]))
+    print_once(lambda width, height: align_columns(heads, [list(map(text_cell, row)) for row in rows]))
     for name, number in sum((Counter(step.errors) for step in report.steps), Counter[str]()).items():
-        say(f"clients saw {name} {count(number, 'time')}")
-    say(
-        f"{count(report.acknowledged, 'record')} acknowledged: {report.lost} lost, {report.doubled} doubled, "
+        print_out(f"clients saw {name} {format_count(number, 'time')}")
+    print_out(
+        f"{format_count(report.acknowledged, 'record')} acknowledged: {report.lost} lost, {report.doubled} doubled, "
         f"{report.out_of_order} out of order"
     )
-    say(f"failed: {'; '.join(report.problems)}" if report.problems else "passed")
+    print_out(f"failed: {'; '.join(report.problems)}" if report.problems else "passed")

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from logeion.cli.kit.common import CliError
-from logeion.cli.kit.terminal import note
+from logeion.cli.kit.terminal import print_err
 from logeion.client.errors import RegistryError
 from logeion.client.registry.api import Registry, Stored, config_path, subject_path
 
@@ -26,7 +26,9 @@ async def read_contents(source: Registry) -> Contents:
     try:
         subjects = await source.call("GET", "/subjects?deleted=true", list[str])
     except RegistryError:
-        note("the source takes no profile's settings: use USER:PASSWORD@ in its URL, --source-token or SSL_CERT_FILE")
+        print_err(
+            "the source takes no profile's settings: use USER:PASSWORD@ in its URL, --source-token or SSL_CERT_FILE"
+        )
         raise
     schemas, deleted, levels = {}, set(), {}
     for subject in subjects:
@@ -39,7 +41,7 @@ async def read_contents(source: Registry) -> Contents:
     for path in ("/config", *map(config_path, subjects)):
         if level := (await _get_or_empty(source, path, dict[str, Any])).get("compatibilityLevel"):
             levels[path] = level
-    return Contents(references_first(schemas), deleted, levels)
+    return Contents(sort_by_references(schemas), deleted, levels)
 
 
 async def _get_or_empty(source: Registry, path: str, shape: type[T]) -> T:
@@ -51,7 +53,7 @@ async def _get_or_empty(source: Registry, path: str, shape: type[T]) -> T:
         return shape()
 
 
-def references_first(schemas: dict[Version, dict[str, Any]]) -> dict[Version, dict[str, Any]]:
+def sort_by_references(schemas: dict[Version, dict[str, Any]]) -> dict[Version, dict[str, Any]]:
     try:
         needs = {
             version: [(other.subject, other.version) for other in msgspec.convert(schema, Stored).references or ()]
@@ -91,6 +93,6 @@ async def write_contents(target: Registry, contents: Contents) -> None:
         for path, level in contents.levels.items():
             await target.call("PUT", path, object, {"compatibility": level})
     except RegistryError:
-        note(f"stopped at {step}; the target stays in the mode IMPORT until a new run of this command succeeds")
+        print_err(f"stopped at {step}; the target stays in the mode IMPORT until a new run of this command succeeds")
         raise
     await target.call("PUT", "/mode", object, {"mode": "READWRITE"})

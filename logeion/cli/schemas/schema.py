@@ -16,22 +16,22 @@ from logeion.cli.kit.common import (
     F,
     confirm,
     connection_options,
-    count,
+    format_count,
     output_option,
     print_json,
     print_table,
     yes_option,
 )
 from logeion.cli.kit.registry import (
-    again_there,
-    existing_version,
-    name_registry,
-    near_subject,
-    no_subject,
+    format_registry_command,
+    print_target_registry,
     registry_option,
-    run_registry,
+    require_schema_version,
+    run_with_registry,
+    subject_not_found_error,
+    suggest_similar_subject,
 )
-from logeion.cli.kit.terminal import in_line, note, on_terminal, say, writing
+from logeion.cli.kit.terminal import escape_to_single_line, guard_stdout, print_err, print_out, stdout_is_terminal
 from logeion.schemas.compatibility import LEVELS
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ ASKED_AT_ONCE = 8
 _DELETED_SOFTLY = (40404, 40406)
 
 
-def _named(context: click.Context, argument: click.Parameter, subject: str | None) -> str | None:
+def _validate_subject(context: click.Context, argument: click.Parameter, subject: str | None) -> str | None:
     if subject == "" and not context.resilient_parsing:  # in a path, that would stand for all subjects
         raise click.BadParameter("it is empty; name a subject, such as orders-value")
     return subject
@@ -65,7 +65,9 @@ def _source_options(command: F) -> F:
         "--reference", "references", multiple=True, metavar="NAME=SUBJECT[:VERSION]",
         help="A registered schema that the file knows by NAME; may be repeated.",
     )(_type_option(command))  # fmt: skip
-    return click.argument("subject", callback=_named)(click.argument("source", metavar="FILE|MODULE:CLASS")(command))
+    return click.argument("subject", callback=_validate_subject)(
+        click.argument("source", metavar="FILE|MODULE:CLASS")(command)
+    )
 
 
 def _version_option(text: str) -> Callable[[F], F]:
@@ -86,7 +88,7 @@ def schema() -> None:
 @_shared_options
 def ls(pattern: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """List the subjects with their latest versions. A PATTERN such as 'orders*' chooses some."""
-    found = run_registry(bootstrap, timeout_s, lambda registry: _latest(registry, pattern))
+    found = run_with_registry(bootstrap, timeout_s, lambda registry: _fetch_latest_versions(registry, pattern))
     columns = ["subject", "type", "version", "id"]
     rows = [(stored.subject, stored.format, stored.version, stored.id) for stored in found]
     if output == "json":
@@ -95,7 +97,7 @@ def ls(pattern: str, output: str, bootstrap: str, timeout_s: float) -> None:
         print_table(columns, rows)
 
 
-async def _latest(registry: Registry, pattern: str) -> list[Stored]:
+async def _fetch_latest_versions(registry: Registry, pattern: str) -> list[Stored]:
     import asyncio
     import contextlib
     from fnmatch import fnmatchcase
@@ -112,21 +114,21 @@ async def _latest(registry: Registry, pattern: str) -> list[Stored]:
             latest = {stored.subject: stored for stored in sorted(listed, key=lambda stored: stored.version)}
     missing = [subject for subject in subjects if subject not in latest]
 
-    async def ask() -> None:
+    async def fetch_missing_subjects() -> None:
         while missing:
             subject = missing.pop()
             try:
-                latest[subject] = await registry.version(subject)
+                latest[subject] = await registry.fetch_version(subject)
             except RegistryError as error:
                 if error.code != NO_SUBJECT:  # it may have been deleted meanwhile
                     raise
 
-    await asyncio.gather(*(ask() for _ in range(ASKED_AT_ONCE)))
+    await asyncio.gather(*(fetch_missing_subjects() for _ in range(ASKED_AT_ONCE)))
     return [latest[subject] for subject in subjects if subject in latest]
 
 
 @schema.command()
-@click.argument("subject", callback=_named, required=False)
+@click.argument("subject", callback=_validate_subject, required=False)
 @_version_option("This version.  [default: the latest]")
 @click.option(
     "--id", "schema_id", type=click.IntRange(1, 2**31 - 1), help="The schema of this id, as a record names it."
@@ -139,20 +141,20 @@ def show(
     from msgspec import to_builtins
 
     from logeion.client.registry.api import Stored, subject_path
-    from logeion.schemas.showing import lines_of
+    from logeion.schemas.showing import format_schema_lines
 
     if (subject is None) == (schema_id is None) or (version and subject is None):
         raise click.UsageError("give either a subject, with or without --version, or --id")
 
-    async def work(registry: Registry) -> tuple[Stored, dict[str, Any]]:
+    async def fetch_schema_details(registry: Registry) -> tuple[Stored, dict[str, Any]]:
         if subject is None:
             return await registry.call("GET", f"/schemas/ids/{schema_id}", Stored), {"id": schema_id}
-        stored = await existing_version(registry, subject, version)
+        stored = await require_schema_version(registry, subject, version)
         versions = await registry.call("GET", f"{subject_path(subject)}/versions", list[int])
         facts = {"subject": subject, "version": stored.version, "versions": versions, "id": stored.id}
-        return stored, facts | {"compatibility": await _level(registry, subject)}
+        return stored, facts | {"compatibility": await _fetch_compatibility_level(registry, subject)}
 
-    stored, facts = run_registry(bootstrap, timeout_s, work)
+    stored, facts = run_with_registry(bootstrap, timeout_s, fetch_schema_details)
     if output == "json":
         references = to_builtins(stored.references or [])
         print_json(facts | {"type": stored.format, "references": references, "schema": stored.text})
@@ -160,29 +162,29 @@ def show(
     if subject is not None:
         versions = ", ".join(map(str, facts["versions"]))
         level = facts["compatibility"]
-        note(f"{subject}: version {stored.version} of {versions}; id {stored.id}; {stored.format}; {level}")
+        print_err(f"{subject}: version {stored.version} of {versions}; id {stored.id}; {stored.format}; {level}")
     for reference in stored.references or ():
-        note(f"refers to {reference.name}={reference.subject}:{reference.version}")
-    for line in lines_of(stored.format, stored.text):
-        say(line)
+        print_err(f"refers to {reference.name}={reference.subject}:{reference.version}")
+    for line in format_schema_lines(stored.format, stored.text):
+        print_out(line)
 
 
-async def _level(registry: Registry, subject: str) -> str:
+async def _fetch_compatibility_level(registry: Registry, subject: str) -> str:
     from logeion.client.registry.api import config_path
 
     config = await registry.call("GET", f"{config_path(subject)}?defaultToGlobal=true", dict[str, Any])
     return str(config.get("compatibilityLevel"))
 
 
-async def _body(
+async def _build_request_body(
     registry: Registry, source: SchemaDefinition, references: tuple[str, ...], register: bool
 ) -> dict[str, Any]:
     from logeion.client.errors import RegistryError
     from logeion.client.registry.api import NO_SCHEMA, NO_SUBJECT
 
-    given = [await _reference(registry, text) for text in references]
+    given = [await _resolve_reference(registry, text) for text in references]
     try:
-        body = await registry.body_of(source, register=register)
+        body = await registry.build_schema_body(source, register=register)
     except RegistryError as error:
         if error.code not in (NO_SUBJECT, NO_SCHEMA):
             raise
@@ -192,13 +194,13 @@ async def _body(
     return body | {"references": [*body["references"], *given]}
 
 
-async def _reference(registry: Registry, text: str) -> Reference:
+async def _resolve_reference(registry: Registry, text: str) -> Reference:
     from logeion.client.registry.api import Reference
 
     if (parts := re.fullmatch(r"([^=]+)=(.+?)(?::([1-9][0-9]{0,8}))?", text)) is None:
         raise click.UsageError(f"--reference {text!r}: write NAME=SUBJECT or NAME=SUBJECT:VERSION")
     name, subject, version = parts.groups()
-    return Reference(name, subject, (await existing_version(registry, subject, int(version or 0))).version)
+    return Reference(name, subject, (await require_schema_version(registry, subject, int(version or 0))).version)
 
 
 @schema.command()
@@ -222,25 +224,25 @@ def register(
 
     The schema is a file, or that of a Python class or Topic. A schema that the subject has already keeps its version.
     """
-    from logeion.cli.schemas.sources import source_of
+    from logeion.cli.schemas.sources import load_schema
     from logeion.client.registry.api import config_path
 
-    found = source_of(source, codec, subject)
+    found = load_schema(source, codec, subject)
 
-    async def work(registry: Registry) -> Stored:
-        await _warn_of_units(registry, subject, source, found)
-        body = await _body(registry, found, references, register=True)
+    async def register_schema(registry: Registry) -> Stored:
+        await _warn_of_unit_changes(registry, subject, source, found)
+        body = await _build_request_body(registry, found, references, register=True)
         if level is not None:
             await registry.call("PUT", config_path(subject), object, {"compatibility": level})
-            note(f"the compatibility of {subject} is now {level}")
+            print_err(f"the compatibility of {subject} is now {level}")
         await registry.register(subject, body)
-        return await registry.find(subject, body)
+        return await registry.find_version(subject, body)
 
-    stored = run_registry(bootstrap, timeout_s, work)
+    stored = run_with_registry(bootstrap, timeout_s, register_schema)
     if output == "json":
         print_json({"subject": subject, "version": stored.version, "id": stored.id})
     else:
-        say(f"registered as version {stored.version} of {subject}, with id {stored.id}")
+        print_out(f"registered as version {stored.version} of {subject}, with id {stored.id}")
 
 
 @schema.command()
@@ -259,41 +261,43 @@ def check(
 
     The schema is a file, or that of a Python class or Topic. Nothing is changed.
     """
-    from logeion.cli.schemas.sources import source_of
+    from logeion.cli.schemas.sources import load_schema
 
-    found = source_of(source, codec, subject)
+    found = load_schema(source, codec, subject)
 
-    async def work(registry: Registry) -> tuple[list[str], str]:
-        await _warn_of_units(registry, subject, source, found)
-        return await _verdict(registry, subject, await _body(registry, found, references, register=False))
+    async def check_schema(registry: Registry) -> tuple[list[str], str]:
+        await _warn_of_unit_changes(registry, subject, source, found)
+        return await _check_compatibility(
+            registry, subject, await _build_request_body(registry, found, references, register=False)
+        )
 
-    reasons, verdict = run_registry(bootstrap, timeout_s, work)
+    reasons, verdict = run_with_registry(bootstrap, timeout_s, check_schema)
     if output == "json":
         print_json({"subject": subject, "compatible": not reasons, "reasons": reasons})
     else:
         for line in (verdict, *(f"- {reason}" for reason in reasons)):
-            say(line)
+            print_out(line)
     if reasons:
         sys.exit(UNHEALTHY)
 
 
-async def _warn_of_units(registry: Registry, subject: str, source: str, found: SchemaDefinition) -> None:
+async def _warn_of_unit_changes(registry: Registry, subject: str, source: str, found: SchemaDefinition) -> None:
     """A file shows its scales and units. A class gets them by default, so its author may not know them."""
     from logeion.cli.kit.user_code import NAMED
-    from logeion.client.registry.registered import unit_change
+    from logeion.client.registry.registered import describe_unit_changes
 
-    if NAMED.fullmatch(source) and (change := await unit_change(registry, subject, found)):
-        note(f"warning: {change}")
+    if NAMED.fullmatch(source) and (change := await describe_unit_changes(registry, subject, found)):
+        print_err(f"warning: {change}")
 
 
-async def _verdict(registry: Registry, subject: str, body: dict[str, Any]) -> tuple[list[str], str]:
+async def _check_compatibility(registry: Registry, subject: str, body: dict[str, Any]) -> tuple[list[str], str]:
     """The reasons against a schema, and one line for people."""
     from logeion.client.errors import RegistryError
     from logeion.client.registry.api import NO_SCHEMA, NO_SUBJECT, subject_path
 
     try:
         # A registry takes a version that it has without a check.
-        return [], f"compatible: this is version {(await registry.find(subject, body)).version} of {subject}"
+        return [], f"compatible: this is version {(await registry.find_version(subject, body)).version} of {subject}"
     except RegistryError as error:
         if error.code not in (NO_SUBJECT, NO_SCHEMA):
             raise
@@ -307,14 +311,14 @@ async def _verdict(registry: Registry, subject: str, body: dict[str, Any]) -> tu
         answer = {"is_compatible": True}
     if answer.get("is_compatible") is not True:
         reasons = [str(message) for message in answer.get("messages") or ["the registry gives no reason"]]
-        return reasons, f"not compatible with {subject} ({await _level(registry, subject)}):"
+        return reasons, f"not compatible with {subject} ({await _fetch_compatibility_level(registry, subject)}):"
     if is_new:
-        note(f"note: there is no subject {subject!r} yet{await near_subject(registry, subject)}")
+        print_err(f"note: there is no subject {subject!r} yet{await suggest_similar_subject(registry, subject)}")
     return [], f"compatible: this would be {'the first' if is_new else 'a new'} version of {subject}"
 
 
 @schema.command()
-@click.argument("subject", callback=_named)
+@click.argument("subject", callback=_validate_subject)
 @click.argument("sides", nargs=-1, metavar="[[OLD] NEW]")
 @_type_option
 @click.option("--exit-code", is_flag=True, help="Exit with 10 if the schemas differ.")
@@ -332,49 +336,49 @@ def diff(
 
     NEW is the latest version by default. OLD is the version before NEW, and for a file or class the latest version.
     """
-    from logeion.cli.schemas.sources import source_of
-    from logeion.schemas.showing import difference
+    from logeion.cli.schemas.sources import load_schema
+    from logeion.schemas.showing import diff_lines
 
     if len(sides) > 2:
         raise click.UsageError("give at most two schemas: OLD NEW")
     if "0" in sides:
         raise click.UsageError("versions count from 1")
-    given = [int(side) if side.isdecimal() else (side, source_of(side, codec, subject)) for side in sides]
-    (old_name, old), (new_name, new) = run_registry(
-        bootstrap, timeout_s, lambda registry: _sides(registry, subject, given)
+    given = [int(side) if side.isdecimal() else (side, load_schema(side, codec, subject)) for side in sides]
+    (old_name, old), (new_name, new) = run_with_registry(
+        bootstrap, timeout_s, lambda registry: _load_schemas_to_diff(registry, subject, given)
     )
-    lines = difference(old, new)
+    lines = diff_lines(old, new)
     if output == "json":
         print_json({"subject": subject, "old": old_name, "new": new_name, "difference": lines})
     elif not lines:
-        note(f"{old_name} and {new_name} are the same")
+        print_err(f"{old_name} and {new_name} are the same")
     else:
         colours = {"-": "red", "+": "green", "@": "cyan"}
         for line in (f"--- {old_name}", f"+++ {new_name}", *lines):
-            _say_in(line, colours.get(line[0]))
+            _print_coloured(line, colours.get(line[0]))
     if lines and exit_code:
         sys.exit(UNHEALTHY)
 
 
-def _say_in(line: str, colour: str | None) -> None:
+def _print_coloured(line: str, colour: str | None) -> None:
     import os
 
-    if colour is None or not on_terminal() or "NO_COLOR" in os.environ:
-        say(line)
+    if colour is None or not stdout_is_terminal() or "NO_COLOR" in os.environ:
+        print_out(line)
         return
-    with writing():
-        click.secho(in_line(line), fg=colour)
+    with guard_stdout():
+        click.secho(escape_to_single_line(line), fg=colour)
 
 
-async def _sides(
+async def _load_schemas_to_diff(
     registry: Registry, subject: str, given: list[int | tuple[str, SchemaDefinition]]
 ) -> list[tuple[str, list[str]]]:
     """The name and the lines of the old and of the new schema."""
-    from logeion.client.codecs import parsed
+    from logeion.client.codecs import parse_registry_schema
     from logeion.client.registry.api import subject_path
-    from logeion.schemas.showing import lines_of
+    from logeion.schemas.showing import format_schema_lines
 
-    latest = await existing_version(registry, subject, None, serialized=True)
+    latest = await require_schema_version(registry, subject, None, serialized=True)
     sides = given or [latest.version]
     if len(sides) == 1:
         versions = await registry.call("GET", f"{subject_path(subject)}/versions", list[int])
@@ -389,20 +393,22 @@ async def _sides(
     for side in sides:
         if isinstance(side, int):
             stored = (
-                latest if side == latest.version else await existing_version(registry, subject, side, serialized=True)
+                latest
+                if side == latest.version
+                else await require_schema_version(registry, subject, side, serialized=True)
             )
-            name, source = f"{subject} version {side}", await registry.source(stored)
+            name, source = f"{subject} version {side}", await registry.resolve_references(stored)
         else:
             name, source = side
             if not source.imports and source.format == latest.format:
-                source = source._replace(imports=(await registry.source(latest)).imports)
+                source = source._replace(imports=(await registry.resolve_references(latest)).imports)
         # Both sides are printed in one way, so that no difference of spelling shows.
-        shown.append((name, lines_of(source.format, parsed(source).with_maps_last().text)))
+        shown.append((name, format_schema_lines(source.format, parse_registry_schema(source).with_maps_last().text)))
     return shown
 
 
 @schema.command()
-@click.argument("subject", callback=_named)
+@click.argument("subject", callback=_validate_subject)
 @_version_option("Only this version.")
 @click.option("--permanent", is_flag=True, help="Also drop the schemas: records that name them become unreadable.")
 @yes_option
@@ -416,29 +422,29 @@ def delete(
 
     what = subject if version is None else f"version {version} of {subject}"
     question = f"Delete {what} for good, so that its records cannot be read?" if permanent else f"Delete {what}?"
-    name_registry()
+    print_target_registry()
     confirm(question, yes, unattended=not permanent)
     path = subject_path(subject) + ("" if version is None else f"/versions/{version}")
 
-    async def work(registry: Registry) -> Any:
+    async def delete_subject_or_version(registry: Registry) -> Any:
         try:
             deleted = await registry.call("DELETE", path, object)
         except RegistryError as error:
             if error.code == NO_SUBJECT:
-                raise await no_subject(registry, subject) from None
+                raise await subject_not_found_error(registry, subject) from None
             if error.code not in _DELETED_SOFTLY:
                 raise
             if not permanent:
-                hint = f"`{again_there(f'schema delete {subject} --permanent')}` also drops the schemas"
+                hint = f"`{format_registry_command(f'schema delete {subject} --permanent')}` also drops the schemas"
                 raise CliError(f"{what} is deleted already", "" if version else hint, NOT_FOUND) from None
         return await registry.call("DELETE", f"{path}?permanent=true", object) if permanent else deleted
 
-    answer = run_registry(bootstrap, timeout_s, work)
+    answer = run_with_registry(bootstrap, timeout_s, delete_subject_or_version)
     versions = answer if isinstance(answer, list) else [answer]
     if output == "json":
         print_json({"subject": subject, "versions": versions, "permanent": permanent})
     else:
-        say(f"deleted {what}" + ("" if version else f" with {count(len(versions), 'version')}"))
+        print_out(f"deleted {what}" + ("" if version else f" with {format_count(len(versions), 'version')}"))
 
 
 @schema.command("import")
@@ -461,9 +467,9 @@ def import_(source_url: str, source_token: str | None, output: str, bootstrap: s
 
     if not source_url.strip(", "):
         raise click.UsageError("SOURCE_URL is empty; write http://HOST:PORT or https://HOST:PORT")
-    name_registry()
+    print_target_registry()
 
-    async def work(target: Registry) -> int:
+    async def copy_schemas(target: Registry) -> int:
         settings = {"schema_registry_url": source_url, "bearer_auth_token": source_token}
         try:
             source = Registry(Cluster(bootstrap, settings=settings), timeout_s, patient=False)  # asks no broker
@@ -473,8 +479,8 @@ def import_(source_url: str, source_token: str | None, output: str, bootstrap: s
         await write_contents(target, contents)
         return len(contents.schemas)
 
-    versions = run_registry(bootstrap, timeout_s, work)
+    versions = run_with_registry(bootstrap, timeout_s, copy_schemas)
     if output == "json":
         print_json({"versions": versions})
     else:
-        say(f"imported {count(versions, 'version')}")
+        print_out(f"imported {format_count(versions, 'version')}")

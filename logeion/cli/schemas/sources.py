@@ -10,8 +10,8 @@ from typing import Any
 import click
 
 from logeion.cli.kit.common import USAGE, CliError
-from logeion.cli.kit.paths import user_path
-from logeion.cli.kit.user_code import NAMED, imported
+from logeion.cli.kit.paths import expand_user_path
+from logeion.cli.kit.user_code import NAMED, import_object
 from logeion.client.codecs import SchemaDefinition, schema_codec
 from logeion.client.topics import Topic
 from logeion.errors import ConfigError
@@ -22,18 +22,18 @@ FORMATS = {"avro": "AVRO", "json-schema": "JSON", "protobuf": "PROTOBUF"}
 _ONLY_AVRO = ("record", "enum", "fixed", "map", "int", "long", "float", "double", "bytes")
 
 
-def source_of(argument: str, codec: str | None, subject: str) -> SchemaDefinition:
+def load_schema(argument: str, codec: str | None, subject: str) -> SchemaDefinition:
     """The schema in a file or in stdin ("-"), or that of ``MODULE:CLASS``. Raises CliError."""
     if (named := NAMED.fullmatch(argument)) and not os.path.exists(argument):
-        return _of_class(argument, imported(*named.groups()), codec, subject)
-    text = _text_of(argument)
-    return SchemaDefinition(FORMATS[codec] if codec else _format_of(argument, text), text)
+        return _schema_from_class(argument, import_object(*named.groups()), codec, subject)
+    text = _read_schema_text(argument)
+    return SchemaDefinition(FORMATS[codec] if codec else _detect_schema_format(argument, text), text)
 
 
-def _text_of(argument: str) -> str:
+def _read_schema_text(argument: str) -> str:
     most = 4 * SCHEMA_BYTES_MAX  # UTF-32 takes four bytes for each character
     try:
-        with click.open_file(argument if argument == "-" else str(user_path(argument)), "rb") as file:
+        with click.open_file(argument if argument == "-" else str(expand_user_path(argument)), "rb") as file:
             content: bytes = file.read(most + 1)
     except OSError as cause:
         hint = "name a schema's file, or a Python class as MODULE:CLASS"
@@ -50,7 +50,7 @@ def _text_of(argument: str) -> str:
     return text
 
 
-def _format_of(name: str, text: str) -> str:
+def _detect_schema_format(name: str, text: str) -> str:
     if by_suffix := {".avsc": "AVRO", ".proto": "PROTOBUF"}.get(os.path.splitext(name)[1].lower()):
         return by_suffix
     if re.search(r"^\s*(syntax|edition)\s*=", text, re.MULTILINE):
@@ -66,7 +66,7 @@ def _format_of(name: str, text: str) -> str:
     raise CliError(f"{name} may be Avro or JSON Schema", "add --type avro or --type json-schema", USAGE)
 
 
-def _of_class(argument: str, found: Any, codec: str | None, subject: str) -> SchemaDefinition:
+def _schema_from_class(argument: str, found: Any, codec: str | None, subject: str) -> SchemaDefinition:
     if isinstance(found, Topic):
         part = "key" if subject.endswith("-key") else "value"
         if part not in found.schemas:

@@ -10,7 +10,7 @@ import click
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion, PathCompleter
 from prompt_toolkit.document import Document
 
-from .session import OFFERED, resolve
+from .session import OFFERED, resolve_command
 
 # A word, which may end within its quotes.
 _WORD = re.compile(r"""(?:[^\s'"]|'[^']*'?|"[^"]*"?)+""")
@@ -28,9 +28,9 @@ class ShellCompleter(Completer):
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterator[Completion]:
         # The added letter begins a new word, or goes on with the last one.
         *words, last = _WORD.findall(document.text_before_cursor + "x")
-        typed, words = last[:-1], _command_in(words)
-        command, depth = resolve(words)
-        parameter = _parameter(command, words[depth:])
+        typed, words = last[:-1], _strip_command_prefixes(words)
+        command, depth = resolve_command(words)
+        parameter = _next_parameter(command, words[depth:])
         if words == ["output"]:
             offers = dict.fromkeys(("table", "json"), "")
         elif isinstance(command, click.Group):
@@ -42,7 +42,7 @@ class ShellCompleter(Completer):
             yield from PathCompleter().get_completions(Document(typed), complete_event)
             return
         else:
-            offers = dict.fromkeys(self._values(words[0], parameter, typed), "")
+            offers = dict.fromkeys(self._value_completions(words[0], parameter, typed), "")
         begun = typed.strip("'\"")
         for name in [offer for offer in offers if offer.startswith(begun)] or [
             offer for offer in offers if begun in offer
@@ -50,7 +50,7 @@ class ShellCompleter(Completer):
             if name.isprintable():
                 yield Completion(shlex.quote(name) + " ", -len(typed), display=name, display_meta=offers[name])
 
-    def _values(self, first: str, parameter: click.Parameter | None, typed: str) -> Iterable[str]:
+    def _value_completions(self, first: str, parameter: click.Parameter | None, typed: str) -> Iterable[str]:
         if parameter is None:
             return ()
         if isinstance(parameter.type, click.Choice):
@@ -68,7 +68,7 @@ def _takes_file(parameter: click.Parameter) -> bool:
     return (parameter.metavar or "").startswith("FILE|")
 
 
-def _command_in(words: list[str]) -> list[str]:
+def _strip_command_prefixes(words: list[str]) -> list[str]:
     """The words without those that only lead to a command."""
     while words and (words[0] in ("logeion", "help", "watch") or words[0][0] in "0123456789."):
         words = words[1:]
@@ -85,7 +85,7 @@ def _subcommands(group: click.Group) -> dict[str, str]:
     }
 
 
-def _parameter(command: click.Command, words: Sequence[str]) -> click.Parameter | None:
+def _next_parameter(command: click.Command, words: Sequence[str]) -> click.Parameter | None:
     """The option or the argument that takes the word after these words."""
     valued = {
         name: param

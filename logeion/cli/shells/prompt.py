@@ -13,7 +13,7 @@ from prompt_toolkit import PromptSession
 from prompt_toolkit.formatted_text import StyleAndTextTuples
 from prompt_toolkit.history import FileHistory
 
-from logeion.cli.kit.terminal import in_line, say
+from logeion.cli.kit.terminal import escape_to_single_line, print_out
 
 from .completer import ShellCompleter
 from .names import LiveNames
@@ -41,30 +41,32 @@ class History(FileHistory):
                 super().store_string(string)
 
 
-def interact(session: Session) -> None:
+def run_prompt_loop(session: Session) -> None:
     """Read and run lines until ``exit`` or Ctrl-D."""
     names, where = LiveNames(session), session.profile.source or session.bootstrap.partition(",")[0]
 
-    def bar() -> StyleAndTextTuples:
-        return [("" if names.well else "ansired", in_line(f" {where} │ {session.output} │ {names.status} "))]
+    def render_status_bar() -> StyleAndTextTuples:
+        return [
+            ("" if names.well else "ansired", escape_to_single_line(f" {where} │ {session.output} │ {names.status} "))
+        ]
 
     prompt: PromptSession[str] = PromptSession(
         [("bold ansicyan", "logeion> ")],
         history=History(),
-        completer=ShellCompleter(names.of),
+        completer=ShellCompleter(names.names_of_kind),
         complete_in_thread=True,
         complete_while_typing=False,
-        bottom_toolbar=bar,
+        bottom_toolbar=render_status_bar,
     )
 
-    def keep_looking() -> None:
+    def refresh_status_loop() -> None:
         while True:
-            names.look()
+            names.refresh_brokers()
             prompt.app.invalidate()
             time.sleep(LOOK_S)
 
-    threading.Thread(target=keep_looking, name="status", daemon=True).start()
-    say("Try `tree` or `help`. Tab completes, Ctrl-C ends a command, Ctrl-D leaves.")
+    threading.Thread(target=refresh_status_loop, name="status", daemon=True).start()
+    print_out("Try `tree` or `help`. Tab completes, Ctrl-C ends a command, Ctrl-D leaves.")
     with contextlib.suppress(EOFError):
         while not session.ended:
             with contextlib.suppress(KeyboardInterrupt):
@@ -72,4 +74,4 @@ def interact(session: Session) -> None:
                 for line in prompt.prompt().splitlines():
                     if session.run(line) or session.ended:
                         break
-                names.forget()
+                names.invalidate_cache()

@@ -15,7 +15,7 @@ from rich.text import Text
 
 from logeion.cli.kit import profiles, screen
 from logeion.cli.kit.common import FAILED, INTERRUPTED, OK, USAGE
-from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.terminal import print_err, print_out
 from logeion.cli.kit.units import Duration
 
 from ..main import COMMANDS, cli, main
@@ -35,7 +35,7 @@ WATCH_S = 2.0
 CAPTURED_MAX = 1024 * 1024
 
 
-def resolve(words: Sequence[str]) -> tuple[click.Command, int]:
+def resolve_command(words: Sequence[str]) -> tuple[click.Command, int]:
     """The command that the first words name, and how many words these are."""
     command: click.Command = cli
     for depth, word in enumerate(words):
@@ -46,9 +46,11 @@ def resolve(words: Sequence[str]) -> tuple[click.Command, int]:
     return command, len(words)
 
 
-def _refuse_operators(line: str, words: Sequence[str]) -> None:
+def _reject_shell_operators(line: str, words: Sequence[str]) -> None:
     """Raises a usage error for a pipe or a redirection. In quotes, or as an option's value, such a sign is text."""
-    options = [param for param in resolve(words)[0].params if isinstance(param, click.Option) and not param.is_flag]
+    options = [
+        param for param in resolve_command(words)[0].params if isinstance(param, click.Option) and not param.is_flag
+    ]
     for before, word in pairwise(words):
         if word in OPERATORS and word in line.split() and not any(before in option.opts for option in options):
             raise click.UsageError(f"this shell has no `{word}`: run `logeion {words[0]} …` in your system's shell")
@@ -72,28 +74,28 @@ class Session:
         self.bootstrap: str = bootstrap
         self.output: str = output
         self.ended: bool = False
-        self.profile: profiles.Profile = profiles.current()
+        self.profile: profiles.Profile = profiles.current_profile()
         self._timeout_s = timeout_s
-        profiles.keep(self.profile)
+        profiles.set_process_default(self.profile)
 
     def run(self, line: str) -> int:
         """Run one line, and return its exit code."""
         try:
             words = [] if line.lstrip().startswith("#") else shlex.split(line)
         except ValueError as error:
-            note(f"error: {str(error).lower()}")
+            print_err(f"error: {str(error).lower()}")
             return USAGE
         try:
             words = words[1:] if words[:1] == ["logeion"] else words
-            _refuse_operators(line, words)
-            return self._run(words)
+            _reject_shell_operators(line, words)
+            return self._dispatch_command(words)
         except click.UsageError as error:
-            note(f"error: {error.message}")
+            print_err(f"error: {error.message}")
             return USAGE
         except KeyboardInterrupt:
             return INTERRUPTED
 
-    def _run(self, words: list[str]) -> int:
+    def _dispatch_command(self, words: list[str]) -> int:
         match words:
             case []:
                 pass
@@ -105,11 +107,11 @@ class Session:
                 self.output = form
             case ["help" | "?" | "--help" | "-h"]:
                 for name, text in OFFERED.items():
-                    say(f"{name:<12}{text}")
+                    print_out(f"{name:<12}{text}")
             case ["help", name] if name in OWN:
-                say(OWN[name])
+                print_out(OWN[name])
             case ["help", *named]:
-                return self._command([*named, "--help"])
+                return self._run_cli_command([*named, "--help"])
             case ["watch", interval, *command] if command and not interval[:1].isalpha():
                 self._watch(command, Duration(0.1).convert(interval, None, None))
             case ["watch", *command] if command:
@@ -117,10 +119,10 @@ class Session:
             case [name, *_] if name in OWN:
                 raise click.UsageError(OWN[name])
             case _:
-                return self._command(words)
+                return self._run_cli_command(words)
         return OK
 
-    def _command(self, words: list[str]) -> int:
+    def _run_cli_command(self, words: list[str]) -> int:
         if words[0] in OUTSIDE or words[0].startswith("-"):
             raise click.UsageError(f"{words[0]} is no command of the shell; `help` lists them")
         if words[:2] == ["profile", "use"] and "--help" not in words:
@@ -129,7 +131,7 @@ class Session:
             )
         handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
         try:
-            main(self._with_options(words))
+            main(self._add_session_options(words))
         except SystemExit as end:
             return end.code if isinstance(end.code, int) else FAILED
         finally:
@@ -137,9 +139,9 @@ class Session:
                 signal.signal(number, handler)
         return OK
 
-    def _with_options(self, words: list[str]) -> list[str]:
+    def _add_session_options(self, words: list[str]) -> list[str]:
         """The shell's options come first, so that those of the line win."""
-        command, depth = resolve(words)
+        command, depth = resolve_command(words)
         known = {param.name: param for param in command.params}
         options = ["--timeout", str(self._timeout_s)] if "timeout_s" in known else []
         if self.output == "json" and "output" in known and "json" in getattr(known["output"].type, "choices", ()):
@@ -151,7 +153,7 @@ class Session:
         return [*words[:depth], *options, *words[depth:]]
 
     def _watch(self, words: list[str], interval_s: float) -> None:
-        command, depth = resolve(words)
+        command, depth = resolve_command(words)
         # click keeps the help option of a command's first parse, so that must have the root's -h.
         given = command.make_context(None, words[depth:], resilient_parsing=True, **cli.context_settings).params
         if given.get("watch") or given.get("follow") or words[0] in ("top", "trace", "produce"):
@@ -159,11 +161,11 @@ class Session:
         if "yes" in given and not {"-y", "--yes"} & set(words):
             raise click.UsageError("watch cannot ask for confirmation: add --yes")
 
-        def fetch() -> screen.Picture:
+        def capture_command_output() -> screen.Picture:
             raw = _Capture()
             stream = io.TextIOWrapper(raw, "utf-8", write_through=True)
             with contextlib.redirect_stdout(stream), contextlib.redirect_stderr(stream):
-                code = self._command(words)
+                code = self._run_cli_command(words)
             text = Text.from_ansi(raw.getvalue().decode(errors="replace"))
             if code == INTERRUPTED:
                 raise KeyboardInterrupt
@@ -171,4 +173,4 @@ class Session:
                 raise click.UsageError(text.plain.partition("\n")[0].removeprefix("error: "))
             return lambda width, height: list(text.split())
 
-        screen.watch(f"every {interval_s:g} s: {shlex.join(words)}", fetch, interval_s)
+        screen.watch(f"every {interval_s:g} s: {shlex.join(words)}", capture_command_output, interval_s)

@@ -7,7 +7,7 @@ import sys
 import click
 
 from logeion.cli.kit.common import OK, connection_options, output_option
-from logeion.cli.kit.terminal import on_terminal, person_at_stdin
+from logeion.cli.kit.terminal import stdin_is_terminal, stdout_is_terminal
 
 
 @click.command()
@@ -24,10 +24,10 @@ def shell(output: str, bootstrap: str, timeout_s: float) -> int:
     from logeion.cli.shells.session import Session
 
     session = Session(bootstrap, timeout_s, output)
-    if person_at_stdin() and on_terminal():
-        from logeion.cli.shells.prompt import interact
+    if stdin_is_terminal() and stdout_is_terminal():
+        from logeion.cli.shells.prompt import run_prompt_loop
 
-        interact(session)
+        run_prompt_loop(session)
         return OK
     for line in sys.stdin or ():
         if (code := session.run(line)) or session.ended:

@@ -6,12 +6,12 @@ import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
-from logeion.client.consumer.scan import for_each
+from logeion.client.consumer.scan import for_each_concurrently
 from logeion.tiering import names
 from logeion.tiering.manifest import Manifest, TieredPartition
 from logeion.tiering.objects import DamagedObjectError
 from logeion.tiering.remote_log import RemoteLog
-from logeion.tiering.stores import PAGE_MAX, Listed, MissingObjectError, ObjectStore, walk
+from logeion.tiering.stores import PAGE_MAX, Listed, MissingObjectError, ObjectStore, iter_objects
 from logeion.wire.copies import MARK, RESTORE
 
 # The errors of one object, as opposed to those of the store.
@@ -28,7 +28,7 @@ class StoredTopic:
     manifests: dict[int, Manifest] = field(default_factory=dict)
 
     @property
-    def source(self) -> TieredPartition:
+    def latest_source(self) -> TieredPartition:
         """The newest description of the topic."""
         return max(self.manifests.values(), key=lambda found: (found.source.partitions, found.written_ms)).source
 
@@ -37,14 +37,14 @@ class StoredTopic:
         return sum(manifest.size for manifest in self.manifests.values())
 
     @property
-    def missing(self) -> list[int]:
+    def missing_partitions(self) -> list[int]:
         """The partitions that should have a manifest, but have no readable one."""
-        return [] if self.set_aside else sorted(set(range(self.source.partitions)) - self.manifests.keys())
+        return [] if self.set_aside else sorted(set(range(self.latest_source.partitions)) - self.manifests.keys())
 
     @property
-    def unfinished(self) -> bool:
+    def is_being_restored(self) -> bool:
         """Whether a restore is still filling the topic."""
-        return self.source.settings.get(MARK) == RESTORE
+        return self.latest_source.settings.get(MARK) == RESTORE
 
     @property
     def removed(self) -> bool:
@@ -56,24 +56,27 @@ async def stored_topics(store: ObjectStore, name: str = "") -> tuple[list[Stored
     topics: dict[tuple[str, str, str, str], StoredTopic] = {}
     errors: list[str] = []
 
-    def add(manifest: Manifest, aside_id: str = "") -> None:
+    def add_manifest(manifest: Manifest, aside_id: str = "") -> None:
         source = manifest.source
         if name in ("", source.topic):
             new = StoredTopic(aside_id or source.tier_id, bool(aside_id))
             topic = topics.setdefault((source.topic, source.cluster_id, source.tier_id, aside_id), new)
             topic.manifests[source.partition] = manifest
 
-    async def read(prefix: str) -> None:
+    async def read_manifests(prefix: str) -> None:
         remote = RemoteLog(store, prefix)
         try:
-            manifest, _ = await remote.manifest()
-            add(manifest)
+            manifest, _ = await remote.read_manifest()
+            add_manifest(manifest)
             for aside in manifest.set_aside:
-                add(await remote.set_aside(aside), f"aside-{manifest.source.partition}-{aside.ref.checksum:08x}")
+                add_manifest(
+                    await remote.read_set_aside_manifest(aside),
+                    f"aside-{manifest.source.partition}-{aside.ref.checksum:08x}",
+                )
         except UNREADABLE as error:
             errors.append(str(error))
 
-    await for_each(await partition_prefixes(store, name), read)
+    await for_each_concurrently(await partition_prefixes(store, name), read_manifests)
     return [topics[key] for key in sorted(topics)], sorted(errors)
 
 
@@ -93,13 +96,13 @@ async def partition_prefixes(store: ObjectStore, name: str) -> set[str]:
             return prefixes
 
 
-async def other_objects(store: ObjectStore) -> AsyncIterator[tuple[Listed, str]]:
+async def unreferenced_objects(store: ObjectStore) -> AsyncIterator[tuple[Listed, str]]:
     """The objects that no manifest names, each with what is known of it."""
     remote, manifest = RemoteLog(store, ""), None
-    async for listed in walk(store, ""):
+    async for listed in iter_objects(store, ""):
         found = _PARTITION.match(listed.key)
         name = listed.key[found.end() :] if found else ""
-        stem = names.parse(name)
+        stem = names.parse_stem(name)
         if found is None or stem is None:
             if name != names.MANIFEST:
                 yield listed, "not part of a topic"
@@ -107,9 +110,10 @@ async def other_objects(store: ObjectStore) -> AsyncIterator[tuple[Listed, str]]
         try:
             if remote.prefix != found[0]:
                 remote, manifest = RemoteLog(store, found[0]), None
-                manifest, _ = await remote.manifest()
+                manifest, _ = await remote.read_manifest()
             if manifest is not None and (
-                any(aside.keeps(stem) for aside in manifest.set_aside) or await remote.has(manifest.spans, stem)
+                any(aside.may_contain(stem) for aside in manifest.set_aside)
+                or await remote.spans_contain_stem(manifest.spans, stem)
             ):
                 continue
         except UNREADABLE:

@@ -7,11 +7,11 @@ import time
 from msgspec.structs import replace
 
 from logeion.cli.kit.common import NOT_FOUND, CliError
-from logeion.cli.kit.terminal import note
+from logeion.cli.kit.terminal import print_err
 from logeion.tiering import names, objects
 from logeion.tiering.manifest import Manifest, TieredPartition
 from logeion.tiering.objects import DamagedObjectError
-from logeion.tiering.rebuild import GapError, rebuild
+from logeion.tiering.rebuild import GapError, rebuild_manifest
 from logeion.tiering.remote_log import RemoteLog
 from logeion.tiering.stores import MissingObjectError, ObjectStore
 
@@ -22,12 +22,12 @@ async def rebuild_topic(
     store: ObjectStore, name: str, partition: int | None, chosen: str | None, start: int
 ) -> list[Manifest]:
     """The new manifests. A readable one is never replaced, and nothing is written unless all can be built."""
-    sources = [_source(name, prefix) for prefix in sorted(await partition_prefixes(store, name))]
+    sources = [_source_from_prefix(name, prefix) for prefix in sorted(await partition_prefixes(store, name))]
     lost: list[tuple[TieredPartition, str | None]] = []
     for source in sources:
         if chosen in (None, source.tier_id) and partition in (None, source.partition):
             try:
-                await RemoteLog(store, source.prefix).manifest()
+                await RemoteLog(store, source.prefix).read_manifest()
             except MissingObjectError:
                 lost.append((source, None))
             except DamagedObjectError:
@@ -37,20 +37,22 @@ async def rebuild_topic(
         raise CliError(f"{store.url} has no such partition of {name} whose manifest is lost", hint, NOT_FOUND)
     if len(ids := sorted({source.tier_id for source, _ in lost})) > 1:
         raise CliError(f"{len(ids)} topics named {name} lack manifests", f"choose with --id: {', '.join(ids)}")
-    known = next((topic.source for topic in (await stored_topics(store, name))[0] if topic.id == ids[0]), None)
+    known = next((topic.latest_source for topic in (await stored_topics(store, name))[0] if topic.id == ids[0]), None)
     count = max(1 + source.partition for source in sources if source.tier_id == ids[0])
     manifests = []
     for source, _ in lost:
         whole = replace(source, partitions=max(count, known.partitions if known else 0))
-        manifests.append(await _built(store, replace(whole, settings=known.settings) if known else whole, start))
+        manifests.append(
+            await _rebuild_manifest(store, replace(whole, settings=known.settings) if known else whole, start)
+        )
     for manifest, (source, version) in zip(manifests, lost, strict=True):
-        await store.put_if(source.prefix + names.MANIFEST, objects.encode(manifest), version)
+        await store.put_if_version(source.prefix + names.MANIFEST, objects.encode(manifest), version)
     if known is None:
-        note("note: the topic's settings are not known, nor whether it had further, empty partitions")
+        print_err("note: the topic's settings are not known, nor whether it had further, empty partitions")
     return manifests
 
 
-def _source(name: str, prefix: str) -> TieredPartition:
+def _source_from_prefix(name: str, prefix: str) -> TieredPartition:
     cluster_id, topic, tier_id, partition, _ = prefix.split("/")
     topic_id = topic.rpartition("=")[2]
     return TieredPartition(
@@ -58,13 +60,15 @@ def _source(name: str, prefix: str) -> TieredPartition:
     )
 
 
-async def _built(store: ObjectStore, source: TieredPartition, start: int) -> Manifest:
+async def _rebuild_manifest(store: ObjectStore, source: TieredPartition, start: int) -> Manifest:
     try:
-        manifest, warnings = await rebuild(RemoteLog(store, source.prefix), source, int(time.time() * 1000), start)
+        manifest, warnings = await rebuild_manifest(
+            RemoteLog(store, source.prefix), source, int(time.time() * 1000), start
+        )
     except GapError as error:
         again = f"{source.topic}:{source.partition} --start {error.start}"
         hint = f"bring the missing objects back, or delete all older records for good by rebuilding {again}"
         raise CliError(str(error), hint) from error
     for warning in warnings:
-        note(f"warning: {source.topic}-{source.partition}: {warning}")
+        print_err(f"warning: {source.topic}-{source.partition}: {warning}")
     return manifest

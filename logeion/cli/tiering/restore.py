@@ -13,15 +13,15 @@ from logeion.cli.backups.refill import send_copy
 from logeion.cli.backups.shared import THROTTLE
 from logeion.cli.backups.source import END, SourceCluster
 from logeion.cli.kit.common import CliError
-from logeion.cli.kit.hints import again
+from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.progress import ProgressBar
-from logeion.cli.kit.terminal import note
+from logeion.cli.kit.terminal import print_err
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.copies import can_copy, until_marked, until_unmarked
-from logeion.client.consumer.scan import for_each
+from logeion.client.admin.copies import supports_record_copy, wait_for_mark_removal, wait_for_mirror_mark
+from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
-from logeion.log.config import TIERED, is_on
+from logeion.log.config import TIERED, is_true
 from logeion.tiering.chunks import Chunk, Index
 from logeion.tiering.manifest import Manifest
 from logeion.tiering.remote_log import RemoteLog
@@ -51,7 +51,7 @@ def warn_of_lost_aborts(tp: TopicPartition, index: Index, chunk: Chunk, data: by
     markers = {header.base_offset for _, header in iter_headers(data) if header.is_control}
     for abort in index.aborted:
         if chunk.start <= abort.last_offset < chunk.end and abort.last_offset not in markers:
-            note(
+            print_err(
                 f"warning: {tp.topic}-{tp.partition} lacks the abort marker at offset {abort.last_offset}: the aborted "
                 f"records of producer {abort.producer_id} from offset {abort.first_offset} on may count as committed"
             )
@@ -68,46 +68,48 @@ class Restore:
     async def run(self, replicas: int, changes: Mapping[str, str]) -> list[Restored]:
         """``replicas`` is -1 for the cluster's default. ``changes`` replace stored settings."""
         name, stored = self._name, self._stored
-        if stored.missing and not self._partly:
-            raise CliError(f"{stored.source.topic}-{stored.missing[0]} has no readable manifest", PARTIAL_HINT)
-        if not await can_copy(self._cluster):
-            hint = again(f"cluster features --set {MIRROR_VERSION}=1")
+        if stored.missing_partitions and not self._partly:
+            raise CliError(
+                f"{stored.latest_source.topic}-{stored.missing_partitions[0]} has no readable manifest", PARTIAL_HINT
+            )
+        if not await supports_record_copy(self._cluster):
+            hint = format_cli_command(f"cluster features --set {MIRROR_VERSION}=1")
             raise CliError(f"a restore needs a Logeion cluster with the feature {MIRROR_VERSION}", hint)
-        final = self._settings(changes)
-        tiered = is_on(final[TIERED])
+        final = self._build_topic_settings(changes)
+        tiered = is_true(final[TIERED])
         # A second run must not switch tiering off, which would delete what the first run has uploaded.
-        marks = {MARK: RESTORE, SOURCE_ID: f"{self._history()}-{'tiered' if tiered else 'local'}"}
+        marks = {MARK: RESTORE, SOURCE_ID: f"{self._source_fingerprint()}-{'tiered' if tiered else 'local'}"}
         filling = KEEPING | UPLOADING if tiered else KEEPING
         # Created with its final settings, so that a refusal comes before the work.
-        await self._create(replicas, final | marks)
+        await self._create_or_resume_topic(replicas, final | marks)
         try:
             await self._admin.alter_topic(name, set_values=filling)
-            restored = await self._fill()
+            restored = await self._restore_partitions()
             await self._admin.alter_topic(name, set_values=final, unset=(filling | marks).keys() - final.keys())
         except BaseException:
-            note(f"{name} is unfinished and read-only: the same command resumes the restore")
+            print_err(f"{name} is unfinished and read-only: the same command resumes the restore")
             raise
-        await until_unmarked(self._cluster, RESTORE, [name])
+        await wait_for_mark_removal(self._cluster, RESTORE, [name])
         return restored
 
-    def _settings(self, changes: Mapping[str, str]) -> dict[str, str]:
-        own = {TIERED: "true", **self._stored.source.settings, **changes}
+    def _build_topic_settings(self, changes: Mapping[str, str]) -> dict[str, str]:
+        own = {TIERED: "true", **self._stored.latest_source.settings, **changes}
         retention = own.get("retention.ms", "")
         spans = [span for manifest in self._stored.manifests.values() for span in manifest.spans[:1]]
         if not retention:
-            note(f"note: {self._name} gets retention.ms=-1, because the stored topic has no value of its own")
+            print_err(f"note: {self._name} gets retention.ms=-1, because the stored topic has no value of its own")
         elif retention.isdecimal() and any(span.youngest_ms + int(retention) < time.time() * 1000 for span in spans):
-            note(f"warning: retention will delete old records of {self._name}; -c retention.ms=-1 keeps them")
+            print_err(f"warning: retention will delete old records of {self._name}; -c retention.ms=-1 keeps them")
         return KEEPING | {key: own[key] for key in own if key not in (MARK, SOURCE_ID) and THROTTLE not in key}
 
-    def _history(self) -> str:
+    def _source_fingerprint(self) -> str:
         """Differs for another stored topic, and after the original has replaced records or has got more partitions."""
         stored = self._stored
         cuts = sorted(aside.ref.name for manifest in stored.manifests.values() for aside in manifest.set_aside)
-        return f"{stored.id}-{stored.source.partitions}-{zlib.crc32(''.join(cuts).encode()):08x}"
+        return f"{stored.id}-{stored.latest_source.partitions}-{zlib.crc32(''.join(cuts).encode()):08x}"
 
-    async def _create(self, replicas: int, settings: Mapping[str, str]) -> None:
-        name, source = self._name, self._stored.source
+    async def _create_or_resume_topic(self, replicas: int, settings: Mapping[str, str]) -> None:
+        name, source = self._name, self._stored.latest_source
         try:
             await self._admin.create_topic(
                 name, partitions=source.partitions, replication_factor=replicas, configs=settings
@@ -116,67 +118,67 @@ class Restore:
             hint = f"-c KEY=VALUE changes a setting; with -c {TIERED}=false all records stay on the nodes' disks"
             raise CliError(str(error), hint) from error
         except TopicAlreadyExistsError as error:
-            present = await self._present()
+            present = await self._fetch_current_configs()
             if any(present.get(key) != settings[key] for key in (MARK, SOURCE_ID)):
                 if present.get(MARK) == RESTORE:
                     cause = f"{name} is an unfinished restore of other records, or with another {TIERED}"
-                    raise CliError(cause, again(f"topic delete {name}")) from error
+                    raise CliError(cause, format_cli_command(f"topic delete {name}")) from error
                 hint = f"restore it as {source.topic}=NEW_NAME; deleting a tiered topic also deletes its objects"
                 raise CliError(f"the topic {name} exists, and a restore overwrites nothing", hint) from error
-            note(f"resuming the restore of {name}")
+            print_err(f"resuming the restore of {name}")
 
-    async def _present(self) -> dict[str, str]:
+    async def _fetch_current_configs(self) -> dict[str, str]:
         return {config.name: config.value or "" for config in await self._admin.topic_configs(self._name)}
 
-    async def _fill(self) -> list[Restored]:
+    async def _restore_partitions(self) -> list[Restored]:
         cluster, name, manifests = self._cluster, self._name, self._stored.manifests
-        self._ends = await until_marked(cluster, RESTORE, [name])
-        target, settings = SourceCluster(cluster, [await cluster.topic(name)]), await self._present()
+        self._ends = await wait_for_mirror_mark(cluster, RESTORE, [name])
+        target, settings = SourceCluster(cluster, [await cluster.topic(name)]), await self._fetch_current_configs()
         partitions = [TopicPartition(name, index) for index in sorted(manifests)]
         with ProgressBar(self._stored.size) as progress:
 
-            async def fill(tp: TopicPartition) -> None:
+            async def restore_partition(tp: TopicPartition) -> None:
                 backlog = Backlog(target, tp, int(settings["segment.bytes"]))
                 manifest = manifests[tp.partition]
-                async for chunk, data in self._chunks(tp, manifest):
-                    await self._extend(tp, data, manifest.log_start, chunk.end)
+                async for chunk, data in self._read_missing_chunks(tp, manifest):
+                    await self._extend_log(tp, data, manifest.log_start, chunk.end)
                     progress.advance(len(data), name)
-                    if is_on(settings[TIERED]):
-                        await backlog.add(chunk.end, len(data))
+                    if is_true(settings[TIERED]):
+                        await backlog.record_write_and_wait(chunk.end, len(data))
                 # A partition without records also gets its start, and so does one whose run ended before the trim.
-                await self._extend(tp, b"", manifest.log_start, max(manifest.log_start, self._ends[tp]))
+                await self._extend_log(tp, b"", manifest.log_start, max(manifest.log_start, self._ends[tp]))
 
-            await for_each(partitions, fill)
-        stable = await target.offsets(partitions, END, committed=True)
+            await for_each_concurrently(partitions, restore_partition)
+        stable = await target.fetch_offsets(partitions, END, committed=True)
         return [
             Restored(tp.partition, manifests[tp.partition].log_start, self._ends[tp], stable[tp]) for tp in partitions
         ]
 
-    async def _chunks(self, tp: TopicPartition, manifest: Manifest) -> AsyncIterator[tuple[Chunk, bytes]]:
+    async def _read_missing_chunks(self, tp: TopicPartition, manifest: Manifest) -> AsyncIterator[tuple[Chunk, bytes]]:
         """The checked chunks that the new log lacks."""
         remote = RemoteLog(self._store, manifest.source.prefix)
         offset = max(self._ends[tp], manifest.log_start)
         try:
-            while segment := await remote.find(manifest.spans, offset):
-                index = await remote.index(segment)
+            while segment := await remote.find_segment(manifest.spans, offset):
+                index = await remote.read_index(segment)
                 for chunk in index.chunks_from(offset):
                     data = bytes(await remote.read(chunk.ref))
                     warn_of_lost_aborts(tp, index, chunk, data)
                     yield chunk, data
                 offset = segment.end
         except UNREADABLE as error:
-            if await self._has_dropped(remote, manifest):
+            if await self._has_dropped_objects(remote, manifest):
                 raise CliError(f"the original's retention has gone on meanwhile: {error}", "run it again") from error
             if not self._partly:
                 raise CliError(str(error), PARTIAL_HINT) from error
-            note(f"warning: {tp.topic}-{tp.partition} ends before the stored end {manifest.remote_end}: {error}")
+            print_err(f"warning: {tp.topic}-{tp.partition} ends before the stored end {manifest.remote_end}: {error}")
 
-    async def _has_dropped(self, remote: RemoteLog, manifest: Manifest) -> bool:
+    async def _has_dropped_objects(self, remote: RemoteLog, manifest: Manifest) -> bool:
         """Whether a running cluster has dropped objects of this manifest."""
-        newest, _ = await remote.manifest()
+        newest, _ = await remote.read_manifest()
         return not self._stored.set_aside and newest.spans[:1] != manifest.spans[:1]
 
-    async def _extend(self, tp: TopicPartition, data: bytes, start: int, end: int) -> None:
+    async def _extend_log(self, tp: TopicPartition, data: bytes, start: int, end: int) -> None:
         """Brings the log to ``end``. After a lost answer it may have some of the batches already."""
         where = f"{tp.topic}-{tp.partition}"
         while True:
@@ -185,7 +187,7 @@ class Restore:
             send = partial(send_copy, self._cluster, tp, data[next(lacking, len(data)) :], reached, start, end)
             result = await self._cluster.retrying(send, what=f"writing to {where}")
             if not reached <= result.end <= end:
-                hint = f"check `{again('cluster health')}`, and run only one restore at a time"
+                hint = f"check `{format_cli_command('cluster health')}`, and run only one restore at a time"
                 raise CliError(f"{where} ends at offset {result.end}, not {reached}", hint)
             self._ends[tp] = result.end
             if result.matched:

@@ -16,16 +16,16 @@ from logeion.cli.kit.common import (
     F,
     T,
     connection_options,
-    name_cluster,
+    format_size,
     output_option,
+    parse_setting_lists,
     print_json,
     print_table,
+    print_target_cluster,
     run_client,
-    setting_values,
-    size_text,
 )
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
     from logeion.cli.tiering.catalog import StoredTopic
@@ -64,24 +64,31 @@ def list_(topic: str, other: bool, output: str, **where: Any) -> None:
     """List the stored topics of all clusters, or the partitions of TOPIC. This needs no broker."""
     if other and topic:
         raise click.UsageError("--other takes no TOPIC")
-    store = _store(**where)
+    store = _open_configured_store(**where)
     if other:
-        columns, rows = ["key", "size", "written", "reason"], _reading(_other_rows(store))
+        columns, rows = ["key", "size", "written", "reason"], _run_store_operation(_unreferenced_object_rows(store))
     elif topic:
         columns = ["id", "partition", "start", "end", "size", "newest"]
         rows = [
-            [stored.id, index, found.log_start, found.remote_end, found.size, _time(found.youngest_ms)]
-            for stored in _topics(store, topic)
+            [
+                stored.id,
+                index,
+                found.log_start,
+                found.remote_end,
+                found.size,
+                _format_utc_time(found.retention_timestamp_ms),
+            ]
+            for stored in _load_stored_topics(store, topic)
             for index, found in sorted(stored.manifests.items())
         ]
     else:
         columns = ["topic", "id", "cluster", "partitions", "size", "newest", "state"]
-        rows = [_topic_row(stored) for stored in _topics(store, "")]
+        rows = [_topic_row(stored) for stored in _load_stored_topics(store, "")]
     found = [dict(zip(columns, row, strict=True)) for row in rows]
     if output == "json":
         print_json(found)
     else:
-        print_table(columns, [list((row | {"size": size_text(row["size"])}).values()) for row in found])
+        print_table(columns, [list((row | {"size": format_size(row["size"])}).values()) for row in found])
 
 
 @tiering.command()
@@ -111,27 +118,27 @@ def restore(
     """
     from logeion.cli.tiering.restore import Restore
 
-    name_cluster()
+    print_target_cluster()
     name, _, new = topic.partition("=")
     if not name:
         raise click.UsageError("TOPIC is empty")
-    new, settings, store = new or name, setting_values(configs, "--config"), _store(**where)
-    stored = _choose(_topics(store, name), name, chosen)
+    new, settings, store = new or name, parse_setting_lists(configs, "--config"), _open_configured_store(**where)
+    stored = _select_stored_topic(_load_stored_topics(store, name), name, chosen)
     restored = run_client(
         bootstrap,
         timeout_s,
         lambda cluster: Restore(cluster, store, stored, new, partly=partial).run(replicas or -1, settings),
     )
     print_table(["partition", "start", "end"], [(part.partition, part.start, part.end) for part in restored])
-    for index in stored.missing:
-        note(f"warning: {new}-{index} is empty, because it has no readable manifest")
+    for index in stored.missing_partitions:
+        print_err(f"warning: {new}-{index} is empty, because it has no readable manifest")
     for part in restored:
         if part.stable_end < part.end:
-            note(
+            print_err(
                 f"warning: {new}-{part.partition}: transactions whose ends are not in the store count as aborted; "
                 f"the first begins at offset {part.stable_end}"
             )
-    say(f"restored {new} at the same offsets, up to these ends; group offsets are not in the store")
+    print_out(f"restored {new} at the same offsets, up to these ends; group offsets are not in the store")
 
 
 @tiering.command()
@@ -151,17 +158,19 @@ def rebuild(topic: str, chosen: str | None, start: int, **where: Any) -> None:
         raise click.UsageError("write TOPIC, or TOPIC:PARTITION with a number")
     if start and not colon:
         raise click.UsageError("--start needs TOPIC:PARTITION")
-    built = _reading(rebuild_topic(_store(**where), name, int(number) if colon else None, chosen, start))
-    rows = [(found.source.partition, found.log_start, found.remote_end, size_text(found.size)) for found in built]
+    built = _run_store_operation(
+        rebuild_topic(_open_configured_store(**where), name, int(number) if colon else None, chosen, start)
+    )
+    rows = [(found.source.partition, found.log_start, found.remote_end, format_size(found.size)) for found in built]
     print_table(["partition", "start", "end", "size"], rows)
-    note(
+    print_err(
         "note: it is not known whether a trim had passed the first records, nor whether objects are missing at either "
         "end. Only a few chunks were read. A running cluster compares the manifest with its log"
     )
-    say(f"rebuilt these manifests of {name}")
+    print_out(f"rebuilt these manifests of {name}")
 
 
-def _store(node_config: Path | None, url: str | None, endpoint: str | None) -> ObjectStore:
+def _open_configured_store(node_config: Path | None, url: str | None, endpoint: str | None) -> ObjectStore:
     from logeion.actors.runtime.object_store import open_store
     from logeion.actors.settings.loading import load
     from logeion.errors import ConfigError
@@ -175,7 +184,7 @@ def _store(node_config: Path | None, url: str | None, endpoint: str | None) -> O
     return open_store(settings)
 
 
-def _reading(work: Coroutine[Any, Any, T]) -> T:
+def _run_store_operation(work: Coroutine[Any, Any, T]) -> T:
     import asyncio
 
     from logeion.tiering.stores import StoreError
@@ -186,52 +195,59 @@ def _reading(work: Coroutine[Any, Any, T]) -> T:
         raise CliError(str(error), STORE_HINT) from error
 
 
-def _topics(store: ObjectStore, name: str) -> list[StoredTopic]:
+def _load_stored_topics(store: ObjectStore, name: str) -> list[StoredTopic]:
     from logeion.cli.tiering.catalog import stored_topics
 
-    topics, errors = _reading(stored_topics(store, name))
+    topics, errors = _run_store_operation(stored_topics(store, name))
     for error in errors:
-        note(f"warning: {error}")
+        print_err(f"warning: {error}")
     if name and not topics:
         raise CliError(f"{store.url} has no topic {name}", "`logeion tiering list` shows its topics", NOT_FOUND)
     return topics
 
 
-def _choose(topics: list[StoredTopic], name: str, chosen: str | None) -> StoredTopic:
+def _select_stored_topic(topics: list[StoredTopic], name: str, chosen: str | None) -> StoredTopic:
     found = [topic for topic in topics if not topic.removed and (topic.id == chosen if chosen else not topic.set_aside)]
     hint = "`logeion tiering list` shows the ids and states; choose with --id"
     if not found:
         raise CliError(f"the store has no such topic {name}, or it is being deleted", hint, NOT_FOUND)
     # An interrupted restore has uploaded a copy under the same name.
-    found = [topic for topic in found if not topic.unfinished] or found
+    found = [topic for topic in found if not topic.is_being_restored] or found
     if len(found) > 1:
         raise CliError(f"the store has {len(found)} topics named {name}", hint)
     return found[0]
 
 
 def _topic_row(stored: StoredTopic) -> list[Any]:
-    source, newest = stored.source, max(manifest.youngest_ms for manifest in stored.manifests.values())
-    states = {"being deleted": stored.removed, "set aside": stored.set_aside, "lacks manifests": bool(stored.missing)}
-    states["unfinished restore"] = stored.unfinished
+    source, newest = (
+        stored.latest_source,
+        max(manifest.retention_timestamp_ms for manifest in stored.manifests.values()),
+    )
+    states = {
+        "being deleted": stored.removed,
+        "set aside": stored.set_aside,
+        "lacks manifests": bool(stored.missing_partitions),
+    }
+    states["unfinished restore"] = stored.is_being_restored
     state = next((name for name, holds in states.items() if holds), "stored")
-    return [source.topic, stored.id, source.cluster_id, source.partitions, stored.size, _time(newest), state]
+    return [source.topic, stored.id, source.cluster_id, source.partitions, stored.size, _format_utc_time(newest), state]
 
 
-async def _other_rows(store: ObjectStore) -> list[list[Any]]:
-    from logeion.cli.tiering.catalog import other_objects
+async def _unreferenced_object_rows(store: ObjectStore) -> list[list[Any]]:
+    from logeion.cli.tiering.catalog import unreferenced_objects
 
     rows: list[list[Any]] = []
     more = more_bytes = 0
-    async for listed, reason in other_objects(store):
+    async for listed, reason in unreferenced_objects(store):
         if len(rows) < OTHERS_MAX:
             key = listed.key if listed.key.isprintable() else ascii(listed.key)
-            rows.append([key, listed.size, _time(listed.modified_ms), reason])
+            rows.append([key, listed.size, _format_utc_time(listed.modified_ms), reason])
         else:
             more, more_bytes = more + 1, more_bytes + listed.size
     if more:
-        note(f"note: {more} more with {size_text(more_bytes)} are not shown")
+        print_err(f"note: {more} more with {format_size(more_bytes)} are not shown")
     return rows
 
 
-def _time(ms: int) -> str | None:
+def _format_utc_time(ms: int) -> str | None:
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(ms // 1000)) if ms >= 0 else None

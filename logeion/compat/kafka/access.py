@@ -16,7 +16,7 @@ from logeion.client.admin.access import (
     DESCRIBE_ACLS,
     DESCRIBE_USERS,
     SALT_BYTES,
-    checked_result,
+    result_or_raise,
 )
 from logeion.client.arguments import checks_arguments
 from logeion.client.permissions import needs_permission
@@ -32,7 +32,7 @@ ACLOperation = words.Operation
 ACLPermissionType = words.Permission
 
 
-def _refuse_filter_words(*given: enum.IntEnum) -> None:
+def _reject_filter_only_values(*given: enum.IntEnum) -> None:
     for word in given:
         if not isinstance(word, enum.IntEnum) or word.name in ("ANY", "MATCH"):
             raise IllegalArgumentError(
@@ -60,7 +60,7 @@ class ResourcePattern(ResourcePatternFilter):
     """Whether the name is LITERAL or PREFIXED."""
 
     def __post_init__(self) -> None:
-        _refuse_filter_words(self.resource_type, self.pattern_type)
+        _reject_filter_only_values(self.resource_type, self.pattern_type)
 
 
 @dataclass(unsafe_hash=True)
@@ -84,17 +84,17 @@ class ACL(ACLFilter):
     """One access rule: it allows or denies a principal an operation on a resource."""
 
     def __post_init__(self) -> None:
-        _refuse_filter_words(self.operation, self.permission_type)
+        _reject_filter_only_values(self.operation, self.permission_type)
 
 
-def _fields(acl: ACLFilter) -> tuple[Any, ...]:
+def _acl_wire_fields(acl: ACLFilter) -> tuple[Any, ...]:
     """The fields of a filter or a creation, in the order of the wire."""
     pattern = acl.resource_pattern
     resource = pattern.resource_type, pattern.resource_name, pattern.pattern_type
     return *resource, acl.principal, acl.host, acl.operation, acl.permission_type
 
 
-def _acl(resource: Any, entry: Any) -> ACL:
+def _acl_from_response(resource: Any, entry: Any) -> ACL:
     kind, pattern_type = ResourceType(resource.resource_type), ACLResourcePatternType(resource.pattern_type)
     right = ACLOperation(entry.operation), ACLPermissionType(entry.permission_type)
     return ACL(entry.principal, entry.host, *right, ResourcePattern(kind, resource.resource_name, pattern_type))
@@ -107,7 +107,7 @@ class ScramMechanism(enum.IntEnum):
     SCRAM_SHA_512 = 2
 
 
-def _mechanism(given: int | str) -> ScramMechanism:
+def _parse_scram_mechanism(given: int | str) -> ScramMechanism:
     for mechanism in ScramMechanism:
         if given == mechanism or str(given).upper().replace("-", "_") == mechanism.name:
             return mechanism
@@ -119,7 +119,7 @@ class UserScramCredentialDeletion:
 
     def __init__(self, user: str, mechanism: int | str) -> None:
         self.user: str = user
-        self.mechanism: ScramMechanism = _mechanism(mechanism)
+        self.mechanism: ScramMechanism = _parse_scram_mechanism(mechanism)
 
 
 class UserScramCredentialUpsertion:
@@ -134,7 +134,7 @@ class UserScramCredentialUpsertion:
         salt: bytes | None = None,
     ) -> None:
         self.user: str = user
-        self.mechanism: ScramMechanism = _mechanism(mechanism)
+        self.mechanism: ScramMechanism = _parse_scram_mechanism(mechanism)
         self.iterations: int = iterations or scram.ITERATIONS_MIN
         self.salt: bytes = salt or secrets.token_bytes(SALT_BYTES)
         text = password if isinstance(password, str) else password.decode()
@@ -147,19 +147,25 @@ class AccessCalls(ABC):
     """A base class of KafkaAdminClient."""
 
     @abstractmethod
-    def _call(self, api_key: int, request: apis.Struct) -> Any:
+    def _send_request(self, api_key: int, request: apis.Struct) -> Any:
         """The response to this request."""
 
     def describe_acls(self, acl_filter: ACLFilter) -> tuple[list[ACL], type[Exception]]:
         """The selected ACLs, and ``NoError``. An error is raised."""
         with needs_permission("DESCRIBE"):
-            answer = checked_result(self._call(DESCRIBE_ACLS, apis.DescribeAclsRequest(*_fields(acl_filter))))
-        return [_acl(resource, entry) for resource in answer.resources for entry in resource.acls], NoError
+            answer = result_or_raise(
+                self._send_request(DESCRIBE_ACLS, apis.DescribeAclsRequest(*_acl_wire_fields(acl_filter)))
+            )
+        return [
+            _acl_from_response(resource, entry) for resource in answer.resources for entry in resource.acls
+        ], NoError
 
     def create_acls(self, acls: Iterable[ACL]) -> dict[str, list[Any]]:
         """Creates ACLs. Returns the created ACLs as "succeeded", and the error classes of the others as "failed"."""
         wanted = list(acls)
-        answer = self._call(CREATE_ACLS, apis.CreateAclsRequest([apis.AclCreation(*_fields(acl)) for acl in wanted]))
+        answer = self._send_request(
+            CREATE_ACLS, apis.CreateAclsRequest([apis.AclCreation(*_acl_wire_fields(acl)) for acl in wanted])
+        )
         codes = [result.error_code for result in answer.results]
         created = [acl for acl, code in zip(wanted, codes, strict=True) if not code]
         return {"succeeded": created, "failed": [for_code(code) for code in codes if code]}
@@ -167,14 +173,16 @@ class AccessCalls(ABC):
     def delete_acls(self, acl_filters: Iterable[ACLFilter]) -> list[tuple[ACLFilter, list[ACL], type[Exception]]]:
         """Deletes the selected ACLs. Returns each filter with its ACLs and its error class."""
         filters = list(acl_filters)
-        request = apis.DeleteAclsRequest([apis.DeleteAclsFilter(*_fields(acl_filter)) for acl_filter in filters])
+        request = apis.DeleteAclsRequest(
+            [apis.DeleteAclsFilter(*_acl_wire_fields(acl_filter)) for acl_filter in filters]
+        )
         return [
             (
                 acl_filter,
-                [_acl(acl, acl) for acl in row.matching_acls],
+                [_acl_from_response(acl, acl) for acl in row.matching_acls],
                 for_code(row.error_code) if row.error_code else NoError,
             )
-            for acl_filter, row in zip(filters, self._call(DELETE_ACLS, request).filter_results, strict=True)
+            for acl_filter, row in zip(filters, self._send_request(DELETE_ACLS, request).filter_results, strict=True)
         ]
 
     def alter_user_scram_credentials(
@@ -188,7 +196,7 @@ class AccessCalls(ABC):
             else:
                 secret = alteration.iterations, alteration.salt, alteration.salted_password
                 request.upsertions.append(apis.ScramCredentialUpsertion(alteration.user, alteration.mechanism, *secret))
-        return {row.user: _error_text(row) for row in self._call(ALTER_USERS, request).results}
+        return {row.user: _error_text(row) for row in self._send_request(ALTER_USERS, request).results}
 
     @checks_arguments
     def describe_user_scram_credentials(self, users: Iterable[str] | None = None) -> dict[str, dict[str, Any]]:
@@ -196,10 +204,10 @@ class AccessCalls(ABC):
         request = apis.DescribeUserScramCredentialsRequest([*map(apis.UserName, users or ())])
         found = {}
         with needs_permission("DESCRIBE"):
-            answer = checked_result(self._call(DESCRIBE_USERS, request))
+            answer = result_or_raise(self._send_request(DESCRIBE_USERS, request))
         for row in answer.results:
             infos = [
-                {"mechanism": _mechanism(info.mechanism), "iterations": info.iterations}
+                {"mechanism": _parse_scram_mechanism(info.mechanism), "iterations": info.iterations}
                 for info in row.credential_infos
             ]
             found[row.user] = {"error": _error_text(row), "credential_infos": infos}

@@ -23,11 +23,11 @@ from logeion.client.admin.admin import (
 )
 from logeion.client.admin.groups import Groups
 from logeion.client.arguments import checks_arguments
-from logeion.client.blocking.background import own_cluster
+from logeion.client.blocking.background import start_own_cluster
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.net.cluster import METADATA
-from logeion.client.permissions import Operation, name_permission
-from logeion.client.settings import ClientSettings, checked
+from logeion.client.permissions import Operation, add_missing_permission
+from logeion.client.settings import ClientSettings, validate_settings
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError, for_code
 from logeion.wire.fields import Struct
@@ -44,7 +44,7 @@ from .access import ResourceType as ResourceType
 from .access import ScramMechanism as ScramMechanism
 from .access import UserScramCredentialDeletion as UserScramCredentialDeletion
 from .access import UserScramCredentialUpsertion as UserScramCredentialUpsertion
-from .configs import taken
+from .configs import select_supported_configs
 from .errors import KafkaTimeoutError, translated
 from .structs import OffsetAndMetadata, TopicPartition
 from .transactions import AbortTransactionSpec as AbortTransactionSpec
@@ -141,9 +141,9 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
     """The most used calls of kafka-python's admin client, which has about 45."""
 
     def __init__(self, **configs: Any) -> None:
-        settings = taken("KafkaAdminClient", set(), configs)
+        settings = select_supported_configs("KafkaAdminClient", set(), configs)
         with translated():
-            self._background, self._cluster = own_cluster(checked(ClientSettings, settings))
+            self._background, self._cluster = start_own_cluster(validate_settings(ClientSettings, settings))
         self._admin = Admin(self._cluster)
         self._groups, self._offsets = Groups(self._cluster), GroupOffsets(self._cluster)
         self._closed = False
@@ -158,18 +158,18 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         """Closes the connections."""
         if not self._closed:
             self._closed = True
-            self._background.end(self._cluster.close())
+            self._background.run_close(self._cluster.close())
 
     def _run(self, work: Any) -> Any:
         with translated():
             return self._background.run(work)
 
-    def _call(self, api_key: int, request: Struct) -> Any:
+    def _send_request(self, api_key: int, request: Struct) -> Any:
         return self._run(self._admin.call(api_key, request))
 
-    def _ask(self, api_key: int, request: Struct) -> dict[str, Any]:
-        answer = self._call(api_key, request)
-        found: dict[str, Any] = _plain(msgspec.to_builtins(answer))
+    def _request_as_dict(self, api_key: int, request: Struct) -> dict[str, Any]:
+        answer = self._send_request(api_key, request)
+        found: dict[str, Any] = _convert_topic_ids(msgspec.to_builtins(answer))
         found.pop("throttle_time_ms", None)
         return found
 
@@ -216,8 +216,8 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             timeout_ms=timeout_ms or 30_000,
             validate_only=validate_only,
         )
-        answer = self._ask(CREATE_TOPICS, request)
-        _raise_first(answer["topics"], raise_errors, "CREATE")
+        answer = self._request_as_dict(CREATE_TOPICS, request)
+        _raise_first_error(answer["topics"], raise_errors, "CREATE")
         for topic in answer["topics"]:
             configs = topic.pop("configs", None)
             if configs:
@@ -251,9 +251,9 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             topic_names=names,
             timeout_ms=timeout_ms or 30_000,
         )
-        answer = self._ask(DELETE_TOPICS, request)
+        answer = self._request_as_dict(DELETE_TOPICS, request)
         answer["topics"] = answer.pop("responses")
-        _raise_first(answer["topics"], raise_errors, "DELETE")
+        _raise_first_error(answer["topics"], raise_errors, "DELETE")
         return answer
 
     def list_topics(self) -> list[str]:
@@ -264,7 +264,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
     def describe_topics(self, topics: Iterable[str] | None = None) -> list[dict[str, Any]]:
         """These topics (None: all) with their partitions. A topic that does not exist has an error code."""
         wanted = None if topics is None else [apis.MetadataRequestTopic(name=name) for name in topics]
-        answer = self._ask(METADATA, apis.MetadataRequest(topics=wanted, allow_auto_topic_creation=False))
+        answer = self._request_as_dict(METADATA, apis.MetadataRequest(topics=wanted, allow_auto_topic_creation=False))
         found: list[dict[str, Any]] = answer["topics"]
         for topic in found:
             topic.pop("topic_authorized_operations", None)
@@ -272,7 +272,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
 
     def describe_cluster(self) -> dict[str, Any]:
         """The cluster's id, its brokers, and the id of the broker that takes administrative requests."""
-        answer = self._ask(METADATA, apis.MetadataRequest(topics=[]))
+        answer = self._request_as_dict(METADATA, apis.MetadataRequest(topics=[]))
         brokers = [
             {"broker_id": broker["node_id"], "host": broker["host"], "port": broker["port"], "rack": broker["rack"]}
             for broker in answer["brokers"]
@@ -296,8 +296,8 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         request = apis.CreatePartitionsRequest(
             topics=topics, timeout_ms=timeout_ms or 30_000, validate_only=validate_only
         )
-        answer = self._ask(CREATE_PARTITIONS, request)
-        _raise_first(answer["results"], raise_errors, "ALTER")
+        answer = self._request_as_dict(CREATE_PARTITIONS, request)
+        _raise_first_error(answer["results"], raise_errors, "ALTER")
         return answer
 
     def delete_records(
@@ -332,8 +332,8 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             resource = apis.DescribeConfigsResource(
                 resource_type=given.resource_type, resource_name=given.name, configuration_keys=keys
             )
-            answer = self._ask(DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]))
-            _raise_first(answer["results"], True, "DESCRIBE_CONFIGS")
+            answer = self._request_as_dict(DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]))
+            _raise_first_error(answer["results"], True, "DESCRIBE_CONFIGS")
             rows = {row.pop("name"): row for row in answer["results"][0]["configs"]}
             if config_filter != "all" and keys is None:
                 # 5 is Kafka's DEFAULT_CONFIG: a value that was never set (KIP-226).
@@ -364,8 +364,8 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
                 resource_type=given.resource_type, resource_name=given.name, configs=changes
             )
             request = apis.IncrementalAlterConfigsRequest(resources=[resource], validate_only=validate_only)
-            answer = self._ask(INCREMENTAL_ALTER_CONFIGS, request)
-            _raise_first(answer["responses"], True, "ALTER_CONFIGS")
+            answer = self._request_as_dict(INCREMENTAL_ALTER_CONFIGS, request)
+            _raise_first_error(answer["responses"], True, "ALTER_CONFIGS")
             found.setdefault(given.resource_type.name.lower(), {})[given.name] = "OK"
         return found
 
@@ -391,7 +391,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         found = {}
         for group, only in wanted.items():
             rows = self._run(self._offsets.committed(group))
-            kept = rows if only is None else {tp: rows[tp] for tp in map(_as_tp, only) if tp in rows}
+            kept = rows if only is None else {tp: rows[tp] for tp in map(_to_topic_partition, only) if tp in rows}
             found[group] = {
                 tp: OffsetAndMetadata(offset.offset, offset.metadata, offset.leader_epoch)
                 for tp, offset in kept.items()
@@ -402,8 +402,8 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         self, group_id: str, offsets: Mapping[TopicPartition, Any], group_coordinator_id: int | None = None
     ) -> dict[TopicPartition, None]:
         """Sets the positions of a group that has no members. Raises KafkaError; the values returned are all None."""
-        wanted = {_as_tp(tp): int(getattr(offset, "offset", offset)) for tp, offset in offsets.items()}
-        notes = {_as_tp(tp): getattr(offset, "metadata", "") or "" for tp, offset in offsets.items()}
+        wanted = {_to_topic_partition(tp): int(getattr(offset, "offset", offset)) for tp, offset in offsets.items()}
+        notes = {_to_topic_partition(tp): getattr(offset, "metadata", "") or "" for tp, offset in offsets.items()}
         self._run(self._offsets.commit(group_id, wanted, notes))
         return dict.fromkeys(wanted)
 
@@ -420,26 +420,29 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         return found
 
 
-def _as_tp(tp: Iterable[Any]) -> TopicPartition:
+def _to_topic_partition(tp: Iterable[Any]) -> TopicPartition:
     return TopicPartition(*tp)
 
 
-def _raise_first(rows: Iterable[Mapping[str, Any]], really: bool, operation: Operation) -> None:
+def _raise_first_error(rows: Iterable[Mapping[str, Any]], really: bool, operation: Operation) -> None:
     for row in rows:
         if really and row["error_code"]:
             error = for_code(row["error_code"])(row.get("error_message") or f"{row}")
             name = row.get("name") or row.get("resource_name") or ""
-            raise name_permission(error, operation, topic=name, group=name)
+            raise add_missing_permission(error, operation, topic=name, group=name)
 
 
-def _plain(value: Any) -> Any:
+def _convert_topic_ids(value: Any) -> Any:
     """The same value with topic ids as kafka-python writes them: None for a missing one."""
     if isinstance(value, dict):
-        return {key: _id(item) if key == "topic_id" else _plain(item) for key, item in value.items()}
+        return {
+            key: _format_topic_id(item) if key == "topic_id" else _convert_topic_ids(item)
+            for key, item in value.items()
+        }
     if isinstance(value, list):
-        return [_plain(item) for item in value]
+        return [_convert_topic_ids(item) for item in value]
     return value
 
 
-def _id(text: str) -> str | None:
+def _format_topic_id(text: str) -> str | None:
     return None if text == ZEROS else str(uuid.UUID(text))

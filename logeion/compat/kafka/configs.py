@@ -59,7 +59,7 @@ ONLY: dict[str, tuple[Any, ...]] = {
 }
 
 
-def taken(kind: str, known: set[str], configs: Mapping[str, Any]) -> dict[str, Any]:
+def select_supported_configs(kind: str, known: set[str], configs: Mapping[str, Any]) -> dict[str, Any]:
     """The settings in ``configs`` that this ``kind`` of client uses.
 
     Raises ValueError for an unknown setting, as kafka-python does; KafkaConfigurationError for an unsupported value.
@@ -90,7 +90,7 @@ def taken(kind: str, known: set[str], configs: Mapping[str, Any]) -> dict[str, A
 Coder = Callable[[str, list[tuple[str, bytes | None]], Any], Any]
 
 
-def serializer(given: Any) -> Coder | None:
+def adapt_serializer(given: Any) -> Coder | None:
     """A Coder from a function of the value, or from an object with ``serialize(topic, headers, value)``."""
     if given is None:
         return None
@@ -99,7 +99,7 @@ def serializer(given: Any) -> Coder | None:
     return lambda topic, headers, value: given(value)
 
 
-def deserializer(given: Any) -> Coder | None:
+def adapt_deserializer(given: Any) -> Coder | None:
     """A Coder from a function of the bytes, or from an object with ``deserialize(topic, headers, bytes)``."""
     if given is None:
         return None

@@ -14,22 +14,22 @@ from typing import Any, cast
 
 from logeion.client import clock
 from logeion.client.aio.subscriber import Subscriber
-from logeion.client.arguments import checked_argument, checks_arguments
-from logeion.client.blocking.background import EXIT_S, closed, log, opened, own_cluster
-from logeion.client.blocking.consumer import on_thread
+from logeion.client.arguments import checks_arguments, coerce_argument
+from logeion.client.blocking.background import EXIT_S, log, register_open_client, start_own_cluster, unregister_client
+from logeion.client.blocking.consumer import wrap_rebalance_callback
 from logeion.client.consumer.closing import Closing
 from logeion.client.consumer.commits import Commits
 from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
 from logeion.client.consumer.forgotten import Finalizer
 from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
 from logeion.client.consumer.spans import HandedSpans
-from logeion.client.consumer.tasks import begin, cancel
-from logeion.client.settings import StandaloneConsumerSettings, checked
+from logeion.client.consumer.tasks import cancel_and_wait, start_task
+from logeion.client.settings import StandaloneConsumerSettings, validate_settings
 from logeion.client.topics import Topic, TopicName, name_of
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError, UnknownTopicOrPartitionError
 from logeion.wire.records import Record as RawRecord
 
-from .configs import Coder, deserializer, taken
+from .configs import Coder, adapt_deserializer, select_supported_configs
 from .errors import IllegalArgumentError, IllegalStateError, KafkaTimeoutError, translated
 from .structs import (
     ConsumerGroupMetadata,
@@ -39,7 +39,7 @@ from .structs import (
     OffsetAndTimestamp,
     TopicPartition,
     headers_size,
-    size,
+    serialized_size,
 )
 
 FETCH = {
@@ -93,8 +93,8 @@ class _Raw(Topic[Any, Any]):
             raw.value if value is None else value(where.topic, raw.headers, raw.value),
             raw.headers,
             None,
-            size(raw.key),
-            size(raw.value),
+            serialized_size(raw.key),
+            serialized_size(raw.value),
             headers_size(raw.headers),
         )
 
@@ -118,17 +118,17 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     @checks_arguments
     def __init__(self, *topics: TopicName | Iterable[TopicName], **configs: Any) -> None:
-        settings = taken("KafkaConsumer", FETCH | GROUP | OWN, configs)
-        self._key = deserializer(settings.pop("key_deserializer", None))
-        self._value = deserializer(settings.pop("value_deserializer", None))
+        settings = select_supported_configs("KafkaConsumer", FETCH | GROUP | OWN, configs)
+        self._key = adapt_deserializer(settings.pop("key_deserializer", None))
+        self._value = adapt_deserializer(settings.pop("value_deserializer", None))
         self._max_poll_records: int = settings.pop("max_poll_records", 500)
         self._timeout_s: float = settings.pop("consumer_timeout_ms", float("inf")) / 1000
         strategy = settings.get("partition_assignment_strategy")
         if strategy is not None:
             settings["partition_assignment_strategy"] = [getattr(assignor, "name", assignor) for assignor in strategy]
         with translated():
-            checked(StandaloneConsumerSettings, settings)
-            self._background, self._cluster = own_cluster(settings)
+            validate_settings(StandaloneConsumerSettings, settings)
+            self._background, self._cluster = start_own_cluster(settings)
         settings.pop("request_timeout_ms", None)
         if settings.get("auto_offset_reset") is None:
             settings["auto_offset_reset"] = "latest"  # kafka-python also skips to the end after retention
@@ -139,7 +139,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._commit_at = clock.now() + self._commit_s
         self._core: Subscriber[Any, Any] | None = None
         level = settings.get("isolation_level", "read_uncommitted")
-        self._asker = self._run(_make(lambda: Consumer(self._cluster, isolation_level=level)))
+        self._asker = self._run_blocking(_build_on_loop(lambda: Consumer(self._cluster, isolation_level=level)))
         self._topics: frozenset[str] | None = None
         self._watching: asyncio.Task[None] | None = None  # looks for the topics of a pattern
         self._reader = threading.get_ident()  # the thread that works on the returned records
@@ -153,10 +153,10 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._closing = Closing("KafkaConsumer")
         self._spans = HandedSpans(self._group)
         self._gone = False
-        self._finalizer = Finalizer(self, KafkaConsumer._end_forgotten, self._background.loop)
+        self._finalizer = Finalizer(self, KafkaConsumer._close_abandoned, self._background.loop)
         stand_in = self._finalizer.stand_in
-        self._commits = Commits(self._group or "", stand_in._commit_from_outside)  # a member has its own
-        opened(stand_in)
+        self._commits = Commits(self._group or "", stand_in._commit_as_non_member)  # a member has its own
+        register_open_client(stand_in)
         if topics:
             lists = ([given] if isinstance(given, str | Topic) else given for given in topics)
             self.subscribe([name for names in lists for name in names])
@@ -165,11 +165,11 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
-        self._close(autocommit=True, finished=kind is None and self._has_finished(), timeout_ms=None)
+        self._close(autocommit=True, finished=kind is None and self._can_assume_processed(), timeout_ms=None)
 
-    def _run(self, work: Any, timeout_ms: float | None = None) -> Any:
+    def _run_blocking(self, work: Any, timeout_ms: float | None = None) -> Any:
         with translated():
-            return self._background.run(work if timeout_ms is None else _within(work, timeout_ms))
+            return self._background.run(work if timeout_ms is None else _await_with_timeout(work, timeout_ms))
 
     # Subscription and assignment
 
@@ -183,32 +183,36 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         if self._manual:
             raise IllegalStateError(ONE_WAY)
         given = [topics] if isinstance(topics, Topic) else topics or ()
-        names = frozenset(map(name_of, checked_argument("subscribe(): topics", given, Iterable[TopicName])))
-        pattern = checked_argument("subscribe(): pattern", pattern, str | re.Pattern | None)
+        names = frozenset(map(name_of, coerce_argument("subscribe(): topics", given, Iterable[TopicName])))
+        pattern = coerce_argument("subscribe(): pattern", pattern, str | re.Pattern | None)
         if bool(names) == (pattern is not None):
             raise IllegalStateError(ONE_WAY if names else "Must provide topics or a pattern")
         self._listener = listener
         wanted = None if pattern is None else re.compile(pattern)
         if wanted is not None:
-            names = self._run(self._cluster.retrying(lambda: self._matching(wanted), what="the list of topics"))
-        self._run(cancel(self._watching))
+            names = self._run_blocking(
+                self._cluster.retrying(lambda: self._fetch_matching_topics(wanted), what="the list of topics")
+            )
+        self._run_blocking(cancel_and_wait(self._watching))
         if self._core is None or names != self._topics:
-            self._run(self._replace(names, self._settings).__aenter__())
+            self._run_blocking(self._replace_subscription(names, self._settings).__aenter__())
             self._topics = names
         if wanted is not None:
-            self._watching = self._run(_make(lambda: asyncio.create_task(self._finalizer.stand_in._watch(wanted))))
+            self._watching = self._run_blocking(
+                _build_on_loop(lambda: asyncio.create_task(self._finalizer.stand_in._watch_topic_pattern(wanted)))
+            )
 
-    async def _matching(self, pattern: re.Pattern[str]) -> frozenset[str]:
+    async def _fetch_matching_topics(self, pattern: re.Pattern[str]) -> frozenset[str]:
         await self._cluster.refresh()
         found = self._cluster.metadata.topics.values()
         return frozenset(topic.name for topic in found if not topic.internal and pattern.match(topic.name))
 
-    async def _watch(self, pattern: re.Pattern[str]) -> None:
+    async def _watch_topic_pattern(self, pattern: re.Pattern[str]) -> None:
         """Follows the pattern's topics in the background, so that an outage does not hold up ``poll``."""
         while True:
             await clock.sleep(PATTERN_S)
             with contextlib.suppress(LogeionError):
-                names = await self._matching(pattern)
+                names = await self._fetch_matching_topics(pattern)
                 if names != self._topics and self._core is not None:
                     self._topics = names
                     self._core.subscribe([_Raw(name, self._key, self._value) for name in sorted(names)])
@@ -220,18 +224,18 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             raise IllegalStateError(ONE_WAY)
         wanted = [TopicPartition(*tp) for tp in partitions]
         self._manual = True
-        positions, epochs = self._run(self._starts(wanted))
+        positions, epochs = self._run_blocking(self._resolve_start_offsets(wanted))
         settings = {k: v for k, v in self._settings.items() if k in FETCH}
-        core = self._replace(frozenset(tp.topic for tp in wanted), settings)
-        self._run(_make(lambda: core.assign(positions, epochs)))
+        core = self._replace_subscription(frozenset(tp.topic for tp in wanted), settings)
+        self._run_blocking(_build_on_loop(lambda: core.assign(positions, epochs)))
 
-    async def _starts(
+    async def _resolve_start_offsets(
         self, wanted: list[TopicPartition]
     ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
         """The offset where each partition starts, and the known leader epochs of the records before it."""
         committed = {}
         if self._group is not None:
-            await self._async_commits()
+            await self._wait_for_async_commits()
             committed = await GroupOffsets(self._cluster).committed(self._group, wanted, stable=True)
         known, epochs = ({}, {}) if self._core is None else self._core.stand()
         found = {}
@@ -249,35 +253,39 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
                 found[tp] = (await self._asker.offsets(tp.topic, [tp.partition], where))[tp.partition]
         return found, epochs
 
-    def _replace(self, topics: Collection[str], settings: Mapping[str, Any]) -> Subscriber[Any, Any]:
+    def _replace_subscription(self, topics: Collection[str], settings: Mapping[str, Any]) -> Subscriber[Any, Any]:
         """Ends the present subscription or assignment, and makes a consumer of these topics."""
         earlier = self._core
-        self._run(self._end(autocommit=True, finished=earlier is not None and self._has_finished()))
+        self._run_blocking(
+            self._end_subscription(autocommit=True, finished=earlier is not None and self._can_assume_processed())
+        )
         raw = [_Raw(name, self._key, self._value) for name in topics]
         listener, loop = self._listener, self._background
         callbacks = {
-            "on_assigned": None if listener is None else on_thread(listener.on_partitions_assigned, loop),
-            "on_revoked": None if listener is None else on_thread(listener.on_partitions_revoked, loop),
-            "on_lost": None if listener is None else on_thread(listener.on_partitions_lost, loop),
+            "on_assigned": None if listener is None else wrap_rebalance_callback(listener.on_partitions_assigned, loop),
+            "on_revoked": None if listener is None else wrap_rebalance_callback(listener.on_partitions_revoked, loop),
+            "on_lost": None if listener is None else wrap_rebalance_callback(listener.on_partitions_lost, loop),
         }
         options = {**settings, **callbacks}
-        core: Subscriber[Any, Any] = self._run(_make(lambda: Subscriber(self._cluster, raw, **options)))
+        core: Subscriber[Any, Any] = self._run_blocking(
+            _build_on_loop(lambda: Subscriber(self._cluster, raw, **options))
+        )
         if earlier is not None:
-            core.controls.keep_pauses(earlier.controls)
-        self._finalizer.watch(core.member)
+            core.controls.copy_pauses_from(earlier.controls)
+        self._finalizer.watch_member(core.member)
         self._core = core
         return core
 
-    def _has_finished(self) -> bool:
+    def _can_assume_processed(self) -> bool:
         """Whether a call that ends the reading says that the returned records are processed, as kafka-python assumes.
 
         It does not if it has interrupted the work on them: by an exception or a signal, or from another thread.
         """
         return sys.exception() is None and threading.get_ident() == self._reader and not _in_signal_handler()
 
-    async def _end(self, *, autocommit: bool, finished: bool) -> None:
-        await cancel(self._watching, self._committing)
-        await self._async_commits()
+    async def _end_subscription(self, *, autocommit: bool, finished: bool) -> None:
+        await cancel_and_wait(self._watching, self._committing)
+        await self._wait_for_async_commits()
         core = self._core
         if core is None:
             return
@@ -287,7 +295,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             if autocommit and self._auto_commit:
                 await asyncio.wait([self._commit_positions(core)])
         elif not autocommit:
-            core.member.keep_uncommitted()
+            core.member.disable_auto_commit()
         try:
             await core.close()  # while ``_core`` is still set, because a listener may commit
         finally:
@@ -295,7 +303,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     def unsubscribe(self) -> None:
         """Ends the subscription or assignment."""
-        self._run(self._end(autocommit=True, finished=self._has_finished()))
+        self._run_blocking(self._end_subscription(autocommit=True, finished=self._can_assume_processed()))
         self._topics, self._manual = None, False
 
     def subscription(self) -> set[str] | None:
@@ -316,21 +324,21 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         The records of the previous call count as processed now, so their offsets can be committed.
         """
         if type(timeout_ms) is not int or max_records is not None:  # ``checks_arguments`` is too slow for each poll
-            timeout_ms = checked_argument("poll(): timeout_ms", timeout_ms, float)
-            max_records = checked_argument("poll(): max_records", max_records, int | None)
+            timeout_ms = coerce_argument("poll(): timeout_ms", timeout_ms, float)
+            max_records = coerce_argument("poll(): max_records", max_records, int | None)
         self._spans.end()
-        self._call_back()
-        core, self._reader = self._reading(), threading.get_ident()
+        self._run_commit_callbacks()
+        core, self._reader = self._require_open_subscriber(), threading.get_ident()
         if max_records is not None and max_records <= 0:
             raise IllegalArgumentError("max_records must be at least 1")
         until = clock.now() + timeout_ms / 1000
         core.finish()
         self._commit_when_due(core)
-        while not (rows := self._ready_batch(core, max_records or self._max_poll_records)):
+        while not (rows := self._take_buffered_records(core, max_records or self._max_poll_records)):
             left_s = until - clock.now()
             if left_s < -0.001:
                 break
-            self._wait(core, max(left_s, 0.0))
+            self._wait_for_records(core, max(left_s, 0.0))
             if self._closing.begun or (not core.ready and clock.now() >= until):
                 break
         found: dict[TopicPartition, list[ConsumerRecord]] = {}
@@ -339,7 +347,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._spans.begin_batch(rows)
         return found
 
-    def _ready_batch(self, core: Subscriber[Any, Any], most: int) -> list[Any]:
+    def _take_buffered_records(self, core: Subscriber[Any, Any], most: int) -> list[Any]:
         if core.can_top_up(most):
             with translated(), self._closing:
                 self._background.run(core.top_up(most))
@@ -351,33 +359,33 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
     def __next__(self) -> ConsumerRecord:
         self._spans.end()
         if self._callbacks:
-            self._call_back()
+            self._run_commit_callbacks()
         if self._closing.begun:
             raise StopIteration
-        core, self._reader = self._reading(), threading.get_ident()
+        core, self._reader = self._require_open_subscriber(), threading.get_ident()
         until = clock.now() + self._timeout_s
         while (record := core.take()) is None:
             self._commit_when_due(core)
             wait = min(until - clock.now(), max(self._commit_s, 0.1))
             if wait <= 0:
                 raise StopIteration
-            self._wait(core, wait)
+            self._wait_for_records(core, wait)
             if self._closing.begun:
                 raise StopIteration
         self._spans.begin(record)
         return cast(ConsumerRecord, record)
 
-    def _wait(self, core: Subscriber[Any, Any], timeout_s: float) -> None:
+    def _wait_for_records(self, core: Subscriber[Any, Any], timeout_s: float) -> None:
         with translated(), self._closing:
             self._background.run(core.fill(timeout_s))
-        self._call_back()
+        self._run_commit_callbacks()
 
-    def _reading(self) -> Subscriber[Any, Any]:
+    def _require_open_subscriber(self) -> Subscriber[Any, Any]:
         if self._closing.begun:
             raise IllegalStateError("KafkaConsumer is closed")
-        return self._subscriber()
+        return self._require_subscriber()
 
-    def _subscriber(self) -> Subscriber[Any, Any]:
+    def _require_subscriber(self) -> Subscriber[Any, Any]:
         """The consumer behind this one. A listener may still use it during ``close``."""
         if self._gone:
             raise IllegalStateError("KafkaConsumer is closed")
@@ -387,7 +395,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     # Positions
 
-    def _assigned(self, partition: TopicPartition) -> Subscriber[Any, Any]:
+    def _require_assigned(self, partition: TopicPartition) -> Subscriber[Any, Any]:
         if self._core is None or partition not in self._core.assignment:
             raise IllegalStateError("Partition is not assigned")
         return self._core
@@ -395,22 +403,22 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
     @checks_arguments
     def position(self, partition: TopicPartition, timeout_ms: float | None = None) -> int:
         """The offset of the next record that will be returned."""
-        return self._assigned(partition).position(TopicPartition(*partition))
+        return self._require_assigned(partition).position(TopicPartition(*partition))
 
     @checks_arguments
     def highwater(self, partition: TopicPartition) -> int | None:
         """The partition's high watermark as of the last fetch; None before the first fetch."""
-        found = self._assigned(partition).reader.high_watermark(TopicPartition(*partition))
+        found = self._require_assigned(partition).reader.high_watermark(TopicPartition(*partition))
         return None if found < 0 else found
 
     def seek(self, partition: TopicPartition, offset: int) -> None:
         """Continues at this offset. Raises ValueError for a partition that is not assigned, or a negative offset."""
         if not isinstance(offset, int) or offset < 0:
             raise ValueError("Offset must be a non-negative integer")
-        partition = checked_argument("seek(): partition", partition, TopicPartition)
+        partition = coerce_argument("seek(): partition", partition, TopicPartition)
         if partition not in self.assignment():
             raise ValueError("Unassigned partition")
-        self._run(self._subscriber().seek(TopicPartition(*partition), offset))
+        self._run_blocking(self._require_subscriber().seek(TopicPartition(*partition), offset))
 
     @checks_arguments
     def seek_to_beginning(self, *partitions: TopicPartition) -> None:
@@ -424,21 +432,21 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     def _seek_all(self, where: int, given: Collection[TopicPartition]) -> None:
         if not given and self._core is not None:
-            self._run(self._core.seek_to_time(where))  # before an assignment, that seek waits for it
-        for tp, answer in self._found(dict.fromkeys(given, where), None).items():
+            self._run_blocking(self._core.seek_to_time(where))  # before an assignment, that seek waits for it
+        for tp, answer in self._list_offsets(dict.fromkeys(given, where), None).items():
             self.seek(tp, answer.offset)
 
     @checks_arguments
     def pause(self, *partitions: TopicPartition) -> None:
         """Returns no records of these partitions until ``resume``. Without partitions it does nothing."""
         if partitions:
-            self._run(self._subscriber().pause(*(TopicPartition(*tp) for tp in partitions)))
+            self._run_blocking(self._require_subscriber().pause(*(TopicPartition(*tp) for tp in partitions)))
 
     @checks_arguments
     def resume(self, *partitions: TopicPartition) -> None:
         """Returns records of these paused partitions again. Without partitions it does nothing."""
         if partitions:
-            self._run(self._subscriber().resume(*(TopicPartition(*tp) for tp in partitions)))
+            self._run_blocking(self._require_subscriber().resume(*(TopicPartition(*tp) for tp in partitions)))
         elif not self._has_warned_of_resume and self.paused():  # earlier releases resumed them all
             self._has_warned_of_resume = True
             log.warning("resume() without partitions does nothing. To resume all, call resume(*consumer.paused())")
@@ -453,7 +461,8 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
     ) -> dict[TopicPartition, int]:
         """The offset of each partition's first record."""
         return {
-            tp: answer.offset for tp, answer in self._found(dict.fromkeys(partitions, EARLIEST), timeout_ms).items()
+            tp: answer.offset
+            for tp, answer in self._list_offsets(dict.fromkeys(partitions, EARLIEST), timeout_ms).items()
         }
 
     @checks_arguments
@@ -461,7 +470,10 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self, partitions: Iterable[TopicPartition], timeout_ms: float | None = None
     ) -> dict[TopicPartition, int]:
         """The offset that the next record of each partition will have."""
-        return {tp: answer.offset for tp, answer in self._found(dict.fromkeys(partitions, LATEST), timeout_ms).items()}
+        return {
+            tp: answer.offset
+            for tp, answer in self._list_offsets(dict.fromkeys(partitions, LATEST), timeout_ms).items()
+        }
 
     @checks_arguments
     def offsets_for_times(
@@ -470,11 +482,13 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         """Each partition's first record that is not older than its timestamp (ms since 1970); None if there is none."""
         return {
             tp: OffsetAndTimestamp(answer.offset, answer.timestamp, answer.leader_epoch) if answer.offset >= 0 else None
-            for tp, answer in self._found(timestamps, timeout_ms).items()
+            for tp, answer in self._list_offsets(timestamps, timeout_ms).items()
         }
 
-    def _found(self, wanted: Mapping[TopicPartition, int], timeout_ms: float | None) -> dict[TopicPartition, Any]:
-        async def ask() -> dict[TopicPartition, Any]:
+    def _list_offsets(
+        self, wanted: Mapping[TopicPartition, int], timeout_ms: float | None
+    ) -> dict[TopicPartition, Any]:
+        async def fetch_offsets() -> dict[TopicPartition, Any]:
             found = {}
             for (topic, partition), timestamp in wanted.items():
                 await self._cluster.topic(topic)
@@ -482,7 +496,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
                 found[TopicPartition(topic, partition)] = answer[partition]
             return found
 
-        return cast("dict[TopicPartition, Any]", self._run(ask(), timeout_ms))
+        return cast("dict[TopicPartition, Any]", self._run_blocking(fetch_offsets(), timeout_ms))
 
     # Committing
 
@@ -494,11 +508,11 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         """
 
         async def commit() -> None:
-            await self._add_commit(offsets, merge=False)
+            await self._enqueue_commit(offsets, merge=False)
 
-        self._call_back()
-        self._run(commit(), timeout_ms)
-        self._call_back()
+        self._run_commit_callbacks()
+        self._run_blocking(commit(), timeout_ms)
+        self._run_commit_callbacks()
 
     def commit_async(
         self,
@@ -510,22 +524,22 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         The callback gets (offsets, None or the error). It runs in a later call that reads, commits or closes. A failed
         commit is also logged. The call waits only if 100,000 callbacks are waiting for their commits.
         """
-        wanted = checked_argument("commit_async(): offsets", offsets, Mapping[TopicPartition, Any] | None)
+        wanted = coerce_argument("commit_async(): offsets", offsets, Mapping[TopicPartition, Any] | None)
 
-        async def add() -> None:
+        async def queue_async_commit() -> None:
             if len(self._callbacks) >= CALLBACKS_MAX:
-                await self._async_commits()
-            task = self._add_commit(wanted, merge=True)
+                await self._wait_for_async_commits()
+            task = self._enqueue_commit(wanted, merge=True)
             if task is not self._last_async:
                 task.add_done_callback(self._log_failure)
                 self._last_async = task
             if callback is not None:
                 self._callbacks.append((task, callback, offsets))
 
-        self._call_back()
-        self._run(add())
+        self._run_commit_callbacks()
+        self._run_blocking(queue_async_commit())
 
-    def _add_commit(self, offsets: Mapping[TopicPartition, Any] | None, *, merge: bool) -> asyncio.Task[None]:
+    def _enqueue_commit(self, offsets: Mapping[TopicPartition, Any] | None, *, merge: bool) -> asyncio.Task[None]:
         """Runs on the client's loop, so that no automatic commit comes between reading the offsets and adding them."""
         if self._group is None:
             raise IllegalStateError("Requires group_id")
@@ -535,7 +549,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         if offsets is None and core is not None:
             if core.commits_current:
                 core.finish()
-            wanted = _finished(core)
+            wanted = _begin_commit_of_processed(core)
         else:
             wanted = {
                 TopicPartition(*tp): CommittedOffset(
@@ -545,21 +559,21 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             }
         if core is not None and core.member is not None:
             return core.member.commit_offsets(wanted, merge=merge)
-        return self._commits.add(wanted, self._cluster.deadline_s, merge=merge)
+        return self._commits.queue_commit(wanted, self._cluster.deadline_s, merge=merge)
 
-    async def _commit_from_outside(self, wanted: Mapping[TopicPartition, CommittedOffset], limit_s: float) -> None:
+    async def _commit_as_non_member(self, wanted: Mapping[TopicPartition, CommittedOffset], limit_s: float) -> None:
         assert self._group is not None
         offsets = {tp: at.offset for tp, at in wanted.items()}
         notes = {tp: at.metadata for tp, at in wanted.items()}
         epochs = {tp: at.leader_epoch for tp, at in wanted.items()}
         await GroupOffsets(self._cluster).commit(self._group, offsets, notes, epochs, deadline_s=limit_s)
 
-    async def _async_commits(self, timeout_s: float | None = None) -> None:
+    async def _wait_for_async_commits(self, timeout_s: float | None = None) -> None:
         """Waits for the results of ``commit_async``. Each commit has its own deadline."""
         if self._last_async is not None and not self._last_async.done():
-            await clock.first_done([self._last_async], timeout_s)
+            await clock.wait_first_done([self._last_async], timeout_s)
 
-    def _call_back(self) -> None:
+    def _run_commit_callbacks(self) -> None:
         """Runs the callbacks of the commits that have ended, in order. A callback may commit again."""
         if not self._callbacks or (self._core is not None and self._core.in_callback):
             return
@@ -587,12 +601,12 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             raise IllegalStateError("Requires group_id")
         tp = TopicPartition(*partition)
 
-        async def ask(group: str) -> CommittedOffset | None:
-            await self._async_commits()
+        async def fetch_committed_offset(group: str) -> CommittedOffset | None:
+            await self._wait_for_async_commits()
             return (await GroupOffsets(self._cluster).committed(group, [tp], stable=True)).get(tp)
 
-        found = self._run(ask(self._group), timeout_ms)
-        self._call_back()
+        found = self._run_blocking(fetch_committed_offset(self._group), timeout_ms)
+        self._run_commit_callbacks()
         if found is None:
             return None
         return OffsetAndMetadata(found.offset, found.metadata, found.leader_epoch) if metadata else int(found.offset)
@@ -602,7 +616,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         now = clock.now()
         if self._auto_commit and core.member is None and now >= self._commit_at:
             self._commit_at = now + self._commit_s
-            self._run(_make(lambda: self._begin_commit(core)))
+            self._run_blocking(_build_on_loop(lambda: self._begin_commit(core)))
 
     def _begin_commit(self, core: Subscriber[Any, Any]) -> None:
         """Commits in the background, so that records still arrive while the coordinator is not available."""
@@ -610,7 +624,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             self._committing = self._commit_positions(core)
 
     def _commit_positions(self, core: Subscriber[Any, Any]) -> asyncio.Task[None]:
-        task = self._commits.add(_finished(core), COMMIT_S)
+        task = self._commits.queue_commit(_begin_commit_of_processed(core), COMMIT_S)
         task.add_done_callback(self._log_failure)
         return task
 
@@ -622,14 +636,14 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     def topics(self) -> set[str]:
         """The names of all topics."""
-        self._run(self._cluster.retrying(self._cluster.refresh, what="the list of topics"))
+        self._run_blocking(self._cluster.retrying(self._cluster.refresh, what="the list of topics"))
         return {name for name, info in self._cluster.metadata.topics.items() if not info.internal}
 
     @checks_arguments
     def partitions_for_topic(self, topic: TopicName) -> set[int]:
         """The topic's partitions; an empty set if there is no such topic."""
         try:
-            info = self._run(self._cluster.topic(name_of(topic)))
+            info = self._run_blocking(self._cluster.topic(name_of(topic)))
         except UnknownTopicOrPartitionError:
             return set()
         return {partition.index for partition in info.partitions}
@@ -657,7 +671,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         the consumer ends. The records of the last ``poll`` are then not committed, because they may not be processed.
         Nor are they while an exception is being handled. After ``timeout_ms`` closing goes on in the background.
         """
-        self._close(autocommit=autocommit, finished=self._has_finished(), timeout_ms=timeout_ms)
+        self._close(autocommit=autocommit, finished=self._can_assume_processed(), timeout_ms=timeout_ms)
 
     def _close(self, *, autocommit: bool, finished: bool, timeout_ms: float | None) -> None:
         self._spans.end()
@@ -665,43 +679,43 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             return
         until = None if timeout_ms is None else clock.now() + timeout_ms / 1000
 
-        def left_s() -> float | None:
+        def remaining_seconds() -> float | None:
             return None if until is None else max(until - clock.now(), 0.0)
 
-        async def end() -> None:
-            task = begin(self._closing.close(lambda: self._disconnect(autocommit, finished)))
-            if (await clock.first_done([task], left_s()))[0]:
+        async def close_within_timeout() -> None:
+            task = start_task(self._closing.close(lambda: self._disconnect(autocommit, finished)))
+            if (await clock.wait_first_done([task], remaining_seconds()))[0]:
                 return task.result()
             log.warning("a consumer is not closed yet after %g ms: its positions may not be committed", timeout_ms)
 
         try:
-            if self._callbacks and finished and not self._background.elsewhere:
-                self._run(self._async_commits(left_s()))
-                self._call_back()  # while the consumer is open: a callback may repeat a failed commit
+            if self._callbacks and finished and not self._background.is_in_forked_child:
+                self._run_blocking(self._wait_for_async_commits(remaining_seconds()))
+                self._run_commit_callbacks()  # while the consumer is open: a callback may repeat a failed commit
         finally:
-            closed(self._finalizer.stand_in)
+            unregister_client(self._finalizer.stand_in)
             self._finalizer.cancel()
             with translated():
-                self._background.end(end())
-        if self._background.elsewhere:
+                self._background.run_close(close_within_timeout())
+        if self._background.is_in_forked_child:
             self._gone = True
         else:
-            self._call_back()
+            self._run_commit_callbacks()
 
     async def _disconnect(self, autocommit: bool, finished: bool) -> None:
         try:
-            await self._end(autocommit=autocommit, finished=finished)
+            await self._end_subscription(autocommit=autocommit, finished=finished)
             await self._asker.close()
         finally:
             self._gone = True
             await self._cluster.close()
 
-    async def _end_forgotten(self) -> None:
+    async def _close_abandoned(self) -> None:
         self._spans.end()
         try:
             await self._closing.close(lambda: self._disconnect(autocommit=True, finished=False))
         finally:
-            closed(self)
+            unregister_client(self)
 
     def close_at_exit(self, timeout_s: float) -> None:
         """Internal: leaves the group when the interpreter exits. Otherwise the other members wait for the session
@@ -712,7 +726,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             log.warning("a consumer could not be closed at exit: %s", error)
 
 
-def _finished(core: Subscriber[Any, Any]) -> dict[TopicPartition, CommittedOffset]:
+def _begin_commit_of_processed(core: Subscriber[Any, Any]) -> dict[TopicPartition, CommittedOffset]:
     """The offsets after the processed records of all assigned partitions, for a commit that begins now."""
     offsets, epochs = core.stand(finished=True)
     for position in core.reader.positions:
@@ -720,12 +734,12 @@ def _finished(core: Subscriber[Any, Any]) -> dict[TopicPartition, CommittedOffse
     return {tp: CommittedOffset(offset, "", epochs[tp]) for tp, offset in offsets.items()}
 
 
-async def _make(build: Callable[[], Any]) -> Any:
+async def _build_on_loop(build: Callable[[], Any]) -> Any:
     """Calls ``build`` on the background loop, where all objects of the client must be made."""
     return build()
 
 
-async def _within(work: Coroutine[Any, Any, Any], timeout_ms: float) -> Any:
+async def _await_with_timeout(work: Coroutine[Any, Any, Any], timeout_ms: float) -> Any:
     try:
         async with clock.timeout(timeout_ms / 1000):
             return await work

@@ -6,17 +6,24 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from logeion.client.arguments import checks_arguments
-from logeion.client.blocking.background import own_cluster
+from logeion.client.blocking.background import start_own_cluster
 from logeion.client.blocking.producer import Producer, SendFuture
 from logeion.client.consumer.group_offsets import CommittedOffset
-from logeion.client.producer.record_bytes import checked_headers
+from logeion.client.producer.record_bytes import validate_headers
 from logeion.client.producer.transaction_offsets import GroupIdentity
-from logeion.client.settings import StandaloneProducerSettings, checked
+from logeion.client.settings import StandaloneProducerSettings, validate_settings
 from logeion.client.topics import TopicName, name_of
 
-from .configs import serializer, taken
+from .configs import adapt_serializer, select_supported_configs
 from .errors import IllegalStateError, translated
-from .structs import ConsumerGroupMetadata, OffsetAndMetadata, RecordMetadata, TopicPartition, headers_size, size
+from .structs import (
+    ConsumerGroupMetadata,
+    OffsetAndMetadata,
+    RecordMetadata,
+    TopicPartition,
+    headers_size,
+    serialized_size,
+)
 
 KNOWN = {
     "acks",
@@ -78,15 +85,15 @@ class FutureRecordMetadata:
     def get(self, timeout: float | None = None) -> RecordMetadata:
         """Waits for the result, at most ``timeout`` seconds. Raises the record's error or KafkaTimeoutError."""
         with translated():
-            return self._converted(self._future.result(timeout))
+            return self._to_record_metadata(self._future.result(timeout))
 
-    def _converted(self, where: Any) -> RecordMetadata:
+    def _to_record_metadata(self, where: Any) -> RecordMetadata:
         tp = TopicPartition(where.topic, where.partition)
         return RecordMetadata(*tp, tp, where.offset, where.timestamp_ms, None, *self._sizes)
 
     def add_callback(self, f: Callable[..., object], *args: Any, **kwargs: Any) -> FutureRecordMetadata:
         """Calls ``f(*args, RecordMetadata, **kwargs)`` once the record is acknowledged."""
-        self._future.add_callback(lambda where: f(*args, self._converted(where), **kwargs))
+        self._future.add_callback(lambda where: f(*args, self._to_record_metadata(where), **kwargs))
         return self
 
     def add_errback(self, f: Callable[..., object], *args: Any, **kwargs: Any) -> FutureRecordMetadata:
@@ -108,9 +115,9 @@ class KafkaProducer:
     """
 
     def __init__(self, **configs: Any) -> None:
-        settings = taken("KafkaProducer", KNOWN, configs)
-        self._key = serializer(settings.pop("key_serializer", None))
-        self._value = serializer(settings.pop("value_serializer", None))
+        settings = select_supported_configs("KafkaProducer", KNOWN, configs)
+        self._key = adapt_serializer(settings.pop("key_serializer", None))
+        self._value = adapt_serializer(settings.pop("value_serializer", None))
         settings.setdefault("linger_ms", 0)
         settings.setdefault("batch_size", 16_384)
         if settings.get("acks") == -1:
@@ -119,11 +126,11 @@ class KafkaProducer:
             settings.setdefault("enable_idempotence", False)
         partitioner = settings.get("partitioner")
         if callable(partitioner):
-            settings["partitioner"] = _adapted(partitioner)
+            settings["partitioner"] = _adapt_partitioner(partitioner)
         self._closed = False
         with translated():
-            settings = checked(StandaloneProducerSettings, settings)
-            self._background, self._cluster = own_cluster(settings)
+            settings = validate_settings(StandaloneProducerSettings, settings)
+            self._background, self._cluster = start_own_cluster(settings)
             try:
                 self._producer = Producer.of(self._cluster, self._background, settings)
             except BaseException:
@@ -151,7 +158,7 @@ class KafkaProducer:
         """
         if self._closed:
             raise IllegalStateError("KafkaProducer already closed!")
-        pairs = list(checked_headers(headers)) if headers else []
+        pairs = list(validate_headers(headers)) if headers else []
         data = value if self._value is None else self._value(topic, pairs, value)
         key_data = key if self._key is None else self._key(topic, pairs, key)
         for what, payload in (("value", data), ("key", key_data)):
@@ -164,7 +171,7 @@ class KafkaProducer:
         except Exception:
             with translated():  # only now: entering it costs as much as the send
                 raise
-        return FutureRecordMetadata(future, (size(key_data), size(data), headers_size(pairs)))
+        return FutureRecordMetadata(future, (serialized_size(key_data), serialized_size(data), headers_size(pairs)))
 
     def flush(self, timeout: float | None = None) -> None:
         """Waits until all records are acknowledged or failed. Raises KafkaTimeoutError after ``timeout`` seconds."""
@@ -229,16 +236,16 @@ class KafkaProducer:
         if self._closed:
             return
         with translated():
-            if not self._background.elsewhere:
+            if not self._background.is_in_forked_child:
                 self._background.check_may_wait()
         self._closed = True
         try:
             with translated():
                 close_producer()
         finally:
-            self._background.end(self._cluster.close())
+            self._background.run_close(self._cluster.close())
 
 
-def _adapted(partitioner: Callable[[bytes, list[int], list[int]], int]) -> Callable[[bytes, int], int]:
+def _adapt_partitioner(partitioner: Callable[[bytes, list[int], list[int]], int]) -> Callable[[bytes, int], int]:
     """A partitioner for this client from one of kafka-python's, which gets lists of all and of available partitions."""
     return lambda key, count: partitioner(key, list(range(count)), list(range(count)))

@@ -113,7 +113,7 @@ class ConsumerRebalanceListener:
         self.on_partitions_revoked(lost)
 
 
-def size(data: bytes | None) -> int:
+def serialized_size(data: bytes | None) -> int:
     """The size of a key or value as kafka-python reports it: -1 for None."""
     return -1 if data is None else len(data)
 

@@ -9,7 +9,12 @@ from typing import Any, NamedTuple
 
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.transaction_info import OPEN_STATES
-from logeion.client.admin.transactions import LIST_TRANSACTIONS, listed, producers_at, write_abort
+from logeion.client.admin.transactions import (
+    LIST_TRANSACTIONS,
+    describe_producers_on_broker,
+    list_transactions,
+    write_abort_marker,
+)
 from logeion.client.arguments import checks_arguments
 from logeion.client.net.cluster import Cluster
 from logeion.wire.apis import ListTransactionsRequest
@@ -120,7 +125,7 @@ class TransactionCalls:
     ) -> dict[int, list[TransactionListing]]:
         """The transactional ids that pass all filters, by their coordinator's node id."""
         needed = 2 if transactional_id_pattern is not None else int(duration_filter_ms is not None)
-        if self._run(self._cluster.any_connection()).version_of(LIST_TRANSACTIONS) < needed:
+        if self._run(self._cluster.any_connection()).negotiated_version(LIST_TRANSACTIONS) < needed:
             raise UnsupportedVersionError(f"these filters need a broker with version {needed} of ListTransactions")
         request = ListTransactionsRequest(
             state_filters=[str(state) for state in state_filters or ()],
@@ -128,7 +133,7 @@ class TransactionCalls:
             duration_filter=-1 if duration_filter_ms is None else duration_filter_ms,
             transactional_id_pattern=transactional_id_pattern,
         )
-        found = self._run(listed(self._cluster, request))
+        found = self._run(list_transactions(self._cluster, request))
         return {
             node: [
                 TransactionListing(
@@ -165,7 +170,7 @@ class TransactionCalls:
         if broker_id is None:
             known = self._run(self._admin.producers(found))
         else:
-            known = self._run(producers_at(self._cluster, broker_id, found))
+            known = self._run(describe_producers_on_broker(self._cluster, broker_id, found))
         for producer in known:
             last, start = (
                 (producer.last_sequence, producer.last_timestamp_ms),
@@ -179,7 +184,7 @@ class TransactionCalls:
 
     def abort_transaction(self, spec: AbortTransactionSpec) -> None:
         """Writes an abort marker into one partition, without the coordinator."""
-        self._run(write_abort(self._cluster, *spec))
+        self._run(write_abort_marker(self._cluster, *spec))
 
     def find_hanging_transactions(
         self, broker_ids: Collection[int] | None = None, max_transaction_timeout_ms: int = 900_000

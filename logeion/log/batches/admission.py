@@ -31,7 +31,7 @@ from logeion.wire.record_walk import RecordWalk
 from ..config import LONG_MAX, LogConfig
 from ..disk.files import Data
 from ..steps import Steps, finish
-from .bodies import UNREADABLE, check_count, compressed, with_body
+from .bodies import UNREADABLE, check_record_count, compress_body, with_decompressed_body
 
 # An error lists at most ``NAMED_MAX`` bad records of a batch; its message shows the first ``SHOWN``.
 NAMED_MAX, SHOWN = 1_000, 3
@@ -41,7 +41,7 @@ Inspected = tuple[Data, BatchHeader]
 """A batch that has passed ``inspect``."""
 
 
-def admit(
+def admit_batch(
     view: Data, header: BatchHeader, config: LogConfig, now_ms: int, *, inspected: bool
 ) -> tuple[Data, BatchHeader, int]:
     """Check the batch, and change it where the topic's configuration asks for it. Raises what ``inspect`` raises.
@@ -59,9 +59,9 @@ def admit(
 
 def needs_inspection(header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
     """Whether the batch's records must be read before the append."""
-    if _has_rules(header, config, now_ms) or _lacks_time(header, config):
+    if _may_break_topic_rules(header, config, now_ms) or _lacks_max_timestamp(header, config):
         return True
-    return config.compression_type != "producer" and _codec(header, config) != header.codec
+    return config.compression_type != "producer" and _target_codec(header, config) != header.codec
 
 
 def inspect(view: Data, header: BatchHeader, config: LogConfig, now_ms: int) -> Steps[Inspected]:
@@ -72,18 +72,20 @@ def inspect(view: Data, header: BatchHeader, config: LogConfig, now_ms: int) -> 
     the last two errors name the records.
     """
     _check_header(header, config)
-    strict, codec = _has_rules(header, config, now_ms), _codec(header, config)
+    strict, codec = _may_break_topic_rules(header, config, now_ms), _target_codec(header, config)
     newest, body = header.max_timestamp, None
-    if strict or _lacks_time(header, config):
+    if strict or _lacks_max_timestamp(header, config):
         try:
-            check_count(header, config)
-            newest = yield from with_body(view, header, config, partial(_check_records, header, config, now_ms))
+            check_record_count(header, config)
+            newest = yield from with_decompressed_body(
+                view, header, config, partial(_check_records, header, config, now_ms)
+            )
         except UNREADABLE as error:
             if strict:
                 raise InvalidRecordError(f"the records cannot be read: {error}") from error
     if codec != header.codec:
         try:
-            body = yield from with_body(view, header, config, partial(_recompressed, codec, config))
+            body = yield from with_decompressed_body(view, header, config, partial(_recompress_body, codec, config))
         except UNREADABLE as error:
             raise InvalidRecordError(f"the records cannot be recompressed: {error}") from error
     elif newest == header.max_timestamp:
@@ -93,14 +95,14 @@ def inspect(view: Data, header: BatchHeader, config: LogConfig, now_ms: int) -> 
     return batch, read_header(batch)
 
 
-def _has_rules(header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
+def _may_break_topic_rules(header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
     """Whether a record of the batch may break a rule of the topic."""
     if config.compact or config.log_append_time:
         return config.compact
     return config.timestamp_before_max_ms != LONG_MAX or header.max_timestamp > now_ms + config.timestamp_after_max_ms
 
 
-def _lacks_time(header: BatchHeader, config: LogConfig) -> bool:
+def _lacks_max_timestamp(header: BatchHeader, config: LogConfig) -> bool:
     """Some clients, such as older releases of sarama, leave the newest timestamp to the broker."""
     return (header.max_timestamp < 0 or header.max_timestamp < header.base_timestamp) and not config.log_append_time
 
@@ -147,13 +149,15 @@ def _check_records(header: BatchHeader, config: LogConfig, now_ms: int, body: me
         del bad[NAMED_MAX:]
         yield None
     if bad:
-        raise refusal(kind, bad, len(bad) + unnamed, number)
+        raise rejected_records_error(kind, bad, len(bad) + unnamed, number)
     if header.max_timestamp > high:
         raise InvalidTimestampError(f"the batch claims the timestamp {header.max_timestamp}, past {high}")
     return newest
 
 
-def refusal(kind: type[KafkaError], named: list[tuple[int, str]], refused: int, count: int) -> KafkaError:
+def rejected_records_error(
+    kind: type[KafkaError], named: list[tuple[int, str]], refused: int, count: int
+) -> KafkaError:
     """The error for a batch of ``count`` records. ``named`` has the numbers and reasons of the first refused ones."""
     first = "; ".join(f"record {number}: {reason}" for number, reason in named[:SHOWN])
     more = f"; and {refused - SHOWN} more" if refused > SHOWN else ""
@@ -162,14 +166,14 @@ def refusal(kind: type[KafkaError], named: list[tuple[int, str]], refused: int, 
     return error
 
 
-def _codec(header: BatchHeader, config: LogConfig) -> int:
+def _target_codec(header: BatchHeader, config: LogConfig) -> int:
     """The codec in which the topic stores this batch."""
     if config.compression_type == "producer":
         return header.codec
     return CODECS["none" if config.compression_type == "uncompressed" else config.compression_type]
 
 
-def _recompressed(codec: int, config: LogConfig, body: memoryview) -> Steps[Data]:
-    packed = yield from compressed(codec, body, config.compression_level())
+def _recompress_body(codec: int, config: LogConfig, body: memoryview) -> Steps[Data]:
+    packed = yield from compress_body(codec, body, config.compression_level())
     _check_size(HEADER_SIZE + len(packed), config)
     return packed

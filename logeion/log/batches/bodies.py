@@ -11,7 +11,7 @@ from logeion.wire.errors import CorruptMessageError, OversizedError, WireError
 
 from ..config import LogConfig
 from ..disk.files import Data
-from ..steps import Claim, Steps, T, aside
+from ..steps import Claim, Steps, T, run_in_thread
 
 # What reading raises for records that are malformed or past a limit.
 UNREADABLE = (CorruptMessageError, WireError)
@@ -24,34 +24,36 @@ QUICK_BYTES = 128 * 1024
 LARGE_BYTES = 1024 * 1024
 
 
-def with_body(batch: Data, header: BatchHeader, config: LogConfig, use: Callable[[memoryview], Steps[T]]) -> Steps[T]:
+def with_decompressed_body(
+    batch: Data, header: BatchHeader, config: LogConfig, use: Callable[[memoryview], Steps[T]]
+) -> Steps[T]:
     """What ``use`` makes of the decompressed body. Raises one of ``UNREADABLE``."""
     body, limit = memoryview(batch)[HEADER_SIZE : header.size], config.max_decompressed_bytes
     if not header.codec:
         return (yield from use(body))
     unpack = partial(decompress, header.codec, body)
     try:
-        plain = yield from aside(partial(unpack, min(limit, LARGE_BYTES)), long=len(body) > SHORT_BYTES)
+        plain = yield from run_in_thread(partial(unpack, min(limit, LARGE_BYTES)), long=len(body) > SHORT_BYTES)
     except OversizedError:
         pass
     else:
         return (yield from use(plain))
     with Claim("a large body") as claim:
         yield claim
-        return (yield from use((yield from aside(partial(unpack, limit)))))
+        return (yield from use((yield from run_in_thread(partial(unpack, limit)))))
 
 
-def check_count(header: BatchHeader, config: LogConfig) -> None:
+def check_record_count(header: BatchHeader, config: LogConfig) -> None:
     """Raise ``OversizedError`` for a batch with more records than the log reads."""
     limit = min(config.max_decoded_records, header.last_offset_delta + 1)
     if header.count > limit:
         raise OversizedError(f"a batch of {header.count} records; at most {limit} can be read")
 
 
-def compressed(codec: int, body: Data, level: int | None = None) -> Steps[Data]:
+def compress_body(codec: int, body: Data, level: int | None = None) -> Steps[Data]:
     """The body as a batch of this codec holds it."""
     if not codec:
         return body
     is_quick = codec in (SNAPPY, LZ4) and level is None
     long = len(body) > (QUICK_BYTES if is_quick else SHORT_BYTES) or (level or 0) > SHORT_LEVEL
-    return (yield from aside(partial(compress, codec, body, level), long=long))
+    return (yield from run_in_thread(partial(compress, codec, body, level), long=long))

@@ -40,7 +40,7 @@ _INT32, _INT64, _CRC = struct.Struct(">i"), struct.Struct(">q"), struct.Struct("
 _EXTENT = struct.Struct(">qi4xb6xi")
 
 
-def adopted(records: Bytes, *, end: int, pad_to: int, epoch: int, timestamp: int) -> bytearray:
+def adapt_copied_batches(records: Bytes, *, end: int, pad_to: int, epoch: int, timestamp: int) -> bytearray:
     """What a leader in this epoch appends to a log that ends at ``end``.
 
     Padding takes the time of the batch beside it, so that segments roll and expire by their records. Without a batch it
@@ -48,7 +48,7 @@ def adopted(records: Bytes, *, end: int, pad_to: int, epoch: int, timestamp: int
     """
     view, out, at = memoryview(records), bytearray(), 0
     while at < len(view):
-        header = _checked(view, at)
+        header = _validate_batch_at(view, at)
         batch, timestamp = view[at : at + header.size], header.max_timestamp
         at += header.size
         if header.base_offset < end:
@@ -60,18 +60,18 @@ def adopted(records: Bytes, *, end: int, pad_to: int, epoch: int, timestamp: int
             pad_to = max(pad_to, header.next_offset)
             continue
         if header.base_offset > end:
-            out += _padding(end, header.base_offset, epoch, timestamp)
+            out += _build_padding_batches(end, header.base_offset, epoch, timestamp)
         begin, end = len(out), header.next_offset
         out += batch
         _INT32.pack_into(out, begin + LENGTH_OVERHEAD, epoch)
         if header.producer_id >= 0:
             _INT64.pack_into(out, begin + _PRODUCER_AT, header.producer_id | COPIED_PRODUCER)
             _CRC.pack_into(out, begin + CRC_AT, crc32.iscsi(memoryview(out)[begin + CRC_FROM :]))
-    out += _padding(end, pad_to, epoch, timestamp)
+    out += _build_padding_batches(end, pad_to, epoch, timestamp)
     return out
 
 
-def _checked(view: memoryview, at: int) -> BatchHeader:
+def _validate_batch_at(view: memoryview, at: int) -> BatchHeader:
     if len(view) > at + MAGIC_AT and view[at + MAGIC_AT] < MAGIC:
         raise UnsupportedForMessageFormatError(f"records of magic {view[at + MAGIC_AT]}: only magic 2 can be copied")
     header = read_header(view, at)
@@ -87,8 +87,8 @@ def _checked(view: memoryview, at: int) -> BatchHeader:
     raise InvalidRecordError(f"the batch at offset {header.base_offset} has {fault}")
 
 
-def _padding(begin: int, end: int, epoch: int, timestamp: int) -> bytes:
-    _check_distance(begin, end)
+def _build_padding_batches(begin: int, end: int, epoch: int, timestamp: int) -> bytes:
+    _check_offset_gap(begin, end)
     return b"".join(
         new_batch(
             b"",
@@ -103,17 +103,17 @@ def _padding(begin: int, end: int, epoch: int, timestamp: int) -> bytes:
     )
 
 
-def _check_distance(begin: int, end: int) -> None:
+def _check_offset_gap(begin: int, end: int) -> None:
     if end - begin > REQUEST_OFFSETS:
         raise InvalidRecordError(f"a copy cannot leap from offset {begin} to {end}: {REQUEST_OFFSETS} is the most")
 
 
-def steps(records: Bytes, end: int, pad_to: int) -> Iterator[tuple[memoryview, int]]:
+def split_into_appends(records: Bytes, end: int, pad_to: int) -> Iterator[tuple[memoryview, int]]:
     """Splits a copy into appends of bounded work: the batches and the ``pad_to`` of each. Most copies are one append.
 
-    Raises ``InvalidRecordError`` for too long a gap. Malformed batches are left for ``adopted`` to refuse.
+    Raises ``InvalidRecordError`` for too long a gap. Malformed batches are left for ``adapt_copied_batches`` to refuse.
     """
-    _check_distance(end, pad_to)
+    _check_offset_gap(end, pad_to)
     view, first, limit = memoryview(records), end, end + STEP_OFFSETS
     begin = at = count = 0
     while len(view) - at >= _EXTENT.size:
@@ -121,7 +121,7 @@ def steps(records: Bytes, end: int, pad_to: int) -> Iterator[tuple[memoryview, i
         if magic != MAGIC or length <= 0:
             break
         if count == STEP_BATCHES or base > limit:
-            _check_distance(first, base)
+            _check_offset_gap(first, base)
             end = end if count else limit
             yield view[begin:at], 0 if count else limit
             begin, count, limit = at, 0, end + STEP_OFFSETS

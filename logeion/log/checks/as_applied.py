@@ -10,9 +10,9 @@ from logeion.wire.errors import StorageError
 from ..disk.files import Entry as Listed
 from ..disk.files import Files
 from ..disk.journal import Entry
-from ..disk.redo import Journals, links_of, read_or_zeros, stretches
+from ..disk.redo import Journals, list_journal_links, merge_adjacent_entries, read_or_zeros
 from ..disk.segment import Segment
-from ..disk.store import Store, failed
+from ..disk.store import Store, wrap_os_error
 from ..formats import names
 
 
@@ -30,21 +30,21 @@ class AsApplied(Files):
         self._files = store.files
         self._patches: defaultdict[str, list[tuple[int, bytearray]]] = defaultdict(list)
         self._paths: dict[int, str] = {}
-        for link in links_of(store):
+        for link in list_journal_links(store):
             try:
-                self._add(store, link, journals.entries(store, link))
+                self._overlay_journal_entries(store, link, journals.read_entries(store, link))
             except StorageError as error:
                 # A broker that runs removes links and segments.
                 if not isinstance(error.__cause__, FileNotFoundError):
                     raise
 
-    def _add(self, store: Store, link: names.Link, found: list[Entry | None]) -> None:
+    def _overlay_journal_entries(self, store: Store, link: names.Link, found: list[Entry | None]) -> None:
         if None in found[:-1]:
             self.damaged.append(link.name)
-        name = names.stem(link.segment) + names.LOG
+        name = names.segment_stem(link.segment) + names.LOG
         segment = Segment(store, link.segment)
         entries = [entry for entry in found if entry]
-        with segment.reading() as fd:
+        with segment.open_for_reading() as fd:
             try:
                 lacking = [
                     entry
@@ -52,10 +52,10 @@ class AsApplied(Files):
                     if read_or_zeros(self._files, fd, len(entry.data), entry.position) != entry.data
                 ]
             except OSError as error:
-                raise failed(error, "read", store.path(name)) from error
+                raise wrap_os_error(error, "read", store.path(name)) from error
         self.end = max([self.end, *(entry.end for entry in entries)])
         self.lacking += len(lacking)
-        self._patches[store.path(name)] += stretches(lacking)
+        self._patches[store.path(name)] += merge_adjacent_entries(lacking)
 
     def open(self, path: str, flags: int, mode: int = 0o644) -> int:
         fd = self._files.open(path, os.O_RDONLY)
@@ -78,9 +78,9 @@ class AsApplied(Files):
         return self._files.mount_id(path)
 
     def size(self, fd: int) -> int:
-        return self._size(self._paths[fd], self._files.size(fd))
+        return self._patched_size(self._paths[fd], self._files.size(fd))
 
-    def _size(self, path: str, size: int) -> int:
+    def _patched_size(self, path: str, size: int) -> int:
         return max([size, *(position + len(data) for position, data in self._patches[path])])
 
     def pread(self, fd: int, size: int, at: int) -> bytes:
@@ -95,4 +95,7 @@ class AsApplied(Files):
         return bytes(whole)
 
     def list(self, path: str) -> list[Listed]:
-        return [entry._replace(size=self._size(f"{path}/{entry.name}", entry.size)) for entry in self._files.list(path)]
+        return [
+            entry._replace(size=self._patched_size(f"{path}/{entry.name}", entry.size))
+            for entry in self._files.list(path)
+        ]

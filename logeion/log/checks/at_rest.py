@@ -18,7 +18,7 @@ from logeion.wire.markers import Marker, read_marker
 from ..config import LogConfig
 from ..disk.files import Entry, Files
 from ..disk.redo import Journals
-from ..disk.store import Store, failed
+from ..disk.store import Store, wrap_os_error
 from ..disk.walk import Walk
 from ..formats import names
 from ..formats.epochs import EpochCache
@@ -60,10 +60,10 @@ class LogAtRest:
         self.files: AsApplied = AsApplied(Store(files or Files(), str(directory)), journals or Journals())
         self.store: Store = Store(self.files, str(directory))
         self.entries: dict[str, Entry] = {entry.name: entry for entry in self.store.list()}
-        parsed = [(names.parse(name), entry) for name, entry in self.entries.items()]
+        parsed = [(names.parse_segment_name(name), entry) for name, entry in self.entries.items()]
         bases = sorted(part.base for part, _entry in parsed if part and part.kind == names.LOG and not part.state)
         self.segments: list[OfflineSegment] = [
-            OfflineSegment(base, *(self.size(names.stem(base) + suffix) for suffix in names.SEGMENT_FILES))
+            OfflineSegment(base, *(self.file_size(names.segment_stem(base) + suffix) for suffix in names.SEGMENT_FILES))
             for base in bases
         ]
 
@@ -78,21 +78,21 @@ class LogAtRest:
         """Whether no file may hold records."""
         return not any(entry.size for name, entry in self.entries.items() if names.LOG in name)
 
-    def survey(self, config: LogConfig, *, searches: bool = True) -> Survey:
+    def build_survey(self, config: LogConfig, *, searches: bool = True) -> Survey:
         """What the log should hold. That includes all records up to the journal's last entry."""
         survey = Survey(self.store, config, searches=searches)
         survey.certain = max(survey.certain, self.files.end)
         return survey
 
-    def extent(self) -> Extent:
+    def read_extent(self) -> Extent:
         """Reads the last segment that has records, and all that a power cut may have torn."""
-        survey = self.survey(LogConfig())
+        survey = self.build_survey(LogConfig())
         last = max(survey.bases, default=0)
         first = min(survey.recovery_point, last) if survey.crashed else last
         epochs = EpochCache(survey.epochs.entries if survey.epochs else None)
-        damaged = names.DAMAGED in self.entries or bool(survey.head())
+        damaged = names.DAMAGED in self.entries or bool(survey.leading_holes())
         readable_end, torn_at = survey.start, None
-        for found in survey.walk(first):
+        for found in survey.walk_batches_and_holes(first):
             if not isinstance(found, Hole):
                 header = found[2]
                 readable_end = max(readable_end, header.next_offset)
@@ -108,13 +108,13 @@ class LogAtRest:
         tier_id = survey.tier.tier_id if survey.tier else ""
         return Extent(survey.log_start, end, readable_end, survey.committed, epochs, damaged, tier_id)
 
-    def size(self, name: str) -> int:
+    def file_size(self, name: str) -> int:
         """The size of a file; -1 if it is missing."""
         return self.entries[name].size if name in self.entries else -1
 
-    def walk(self, segment: OfflineSegment, *, check: bool) -> Iterator[tuple[int, BatchHeader, Walk]]:
+    def walk_batches(self, segment: OfflineSegment, *, check: bool) -> Iterator[tuple[int, BatchHeader, Walk]]:
         """Position and header of each batch, and the walk, whose ``fault`` tells afterwards why it ended."""
-        fd = self.store.open_read(names.stem(segment.base) + names.LOG)
+        fd = self.store.open_read(names.segment_stem(segment.base) + names.LOG)
         try:
             walk = Walk(
                 self.files, fd, 0, segment.size, next_offset=segment.base, check_from=segment.base if check else None
@@ -123,22 +123,22 @@ class LogAtRest:
                 yield position, header, walk
             self.last_walk = walk
         except OSError as error:
-            raise failed(error, "read", self.store.path(names.stem(segment.base) + names.LOG)) from error
+            raise wrap_os_error(error, "read", self.store.path(names.segment_stem(segment.base) + names.LOG)) from error
         finally:
             self.files.close(fd)
 
     def read(self, segment: OfflineSegment, position: int, size: int) -> bytes:
         """Bytes of a segment's log file. Raises ``StorageError``."""
-        name = names.stem(segment.base) + names.LOG
+        name = names.segment_stem(segment.base) + names.LOG
         fd = self.store.open_read(name)
         try:
             return self.files.read_exactly(fd, size, position)
         except OSError as error:
-            raise failed(error, "read", self.store.path(name)) from error
+            raise wrap_os_error(error, "read", self.store.path(name)) from error
         finally:
             self.files.close(fd)
 
-    def marker(self, segment: OfflineSegment, position: int, header: BatchHeader) -> Marker | None:
+    def read_marker_at(self, segment: OfflineSegment, position: int, header: BatchHeader) -> Marker | None:
         """The marker at this position; None for any other batch. Raises ``CorruptMessageError``, ``StorageError``."""
         if not header.is_control or not header.has_producer:
             return None

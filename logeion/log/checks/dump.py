@@ -8,7 +8,7 @@ from typing import Any
 
 from logeion.wire.compression import CODECS
 from logeion.wire.errors import CorruptMessageError, WireError
-from logeion.wire.records import batch_records
+from logeion.wire.records import decode_batch_records
 
 from ..disk.files import Files
 from ..formats import names
@@ -21,7 +21,7 @@ _MAX_DECOMPRESSED = 256 << 20
 _MIRROR_TAG = b"\xa4type\xadMirrorChanged"
 
 
-def dump(directory: Path, *, records: bool = False, files: Files | None = None) -> Iterator[dict[str, Any]]:
+def dump_batches(directory: Path, *, records: bool = False, files: Files | None = None) -> Iterator[dict[str, Any]]:
     """One object for each batch, in offset order; ``records`` adds its records (bytes as text, invalid UTF-8 escaped).
 
     The walk of a segment ends where it is damaged; the last object then has ``error``. Raises ``StorageError`` if the
@@ -30,8 +30,8 @@ def dump(directory: Path, *, records: bool = False, files: Files | None = None) 
     log = LogAtRest(directory, files)
     log.check_is_log()
     for segment in log.segments:
-        name = names.stem(segment.base) + names.LOG
-        for position, header, _walk in log.walk(segment, check=False):
+        name = names.segment_stem(segment.base) + names.LOG
+        for position, header, _walk in log.walk_batches(segment, check=False):
             row: dict[str, Any] = {
                 "segment": segment.base,
                 "position": position,
@@ -52,7 +52,7 @@ def dump(directory: Path, *, records: bool = False, files: Files | None = None) 
                 "crc": f"{header.crc:08x}",
             }
             try:
-                if (marker := log.marker(segment, position, header)) is not None:
+                if (marker := log.read_marker_at(segment, position, header)) is not None:
                     row.update(
                         marker="COMMIT" if marker.commit else "ABORT", coordinator_epoch=marker.coordinator_epoch
                     )
@@ -65,11 +65,11 @@ def dump(directory: Path, *, records: bool = False, files: Files | None = None) 
                         {
                             "offset": record.offset,
                             "timestamp": record.timestamp,
-                            "key": _text(record.key),
-                            "value": _text(record.value),
-                            "headers": [[key, _text(value)] for key, value in record.headers],
+                            "key": _format_record_bytes(record.key),
+                            "value": _format_record_bytes(record.value),
+                            "headers": [[key, _format_record_bytes(value)] for key, value in record.headers],
                         }
-                        for record in batch_records(data, header, max_bytes=_MAX_DECOMPRESSED)
+                        for record in decode_batch_records(data, header, max_bytes=_MAX_DECOMPRESSED)
                     ]
                 except (CorruptMessageError, WireError) as error:
                     row["error"] = str(error)
@@ -82,7 +82,7 @@ def dump(directory: Path, *, records: bool = False, files: Files | None = None) 
             }
 
 
-def _text(data: bytes | None) -> str | None:
+def _format_record_bytes(data: bytes | None) -> str | None:
     if data is not None and data.startswith(_MIRROR_TAG, 1):
         return "MirrorChanged (not shown: it has secrets)"
     return None if data is None else data.decode("utf-8", "backslashreplace")

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable
 
 from ..config import LogConfig
-from ..disk.store import Store, failed
+from ..disk.store import Store, wrap_os_error
 from ..formats import names
 from .survey import Survey
 
@@ -19,22 +19,22 @@ GONE = "this replica has had records, but its files are gone"
 _NAME = re.compile(r"([0-9a-f]{32})-(\d{1,9})\.held", re.ASCII)
 
 
-def _name(key: tuple[str, int]) -> str:
+def _held_file_name(key: tuple[str, int]) -> str:
     return f"{key[0]}-{key[1]}.held"
 
 
-def note(store: Store, key: tuple[str, int]) -> None:
+def write_held_file(store: Store, key: tuple[str, int]) -> None:
     """Write the note beside this log, without a sync. ``key`` is the topic id and the partition."""
-    path = f"{store.parent}/{_name(key)}"
+    path = f"{store.parent}/{_held_file_name(key)}"
     try:
         store.files.close(store.files.open(path, os.O_WRONLY | os.O_CREAT))
     except OSError as error:
-        raise failed(error, "make", path) from error
+        raise wrap_os_error(error, "make", path) from error
 
 
-def is_gone(store: Store, key: tuple[str, int]) -> bool:
+def is_log_lost(store: Store, key: tuple[str, int]) -> bool:
     """Whether this log has had records, and too little is left of it to tell which records are missing."""
-    if not store.files.exists(f"{store.parent}/{_name(key)}"):
+    if not store.files.exists(f"{store.parent}/{_held_file_name(key)}"):
         return False
     left = {entry.name for entry in store.list()} if store.files.exists(store.directory) else set()
     if left.isdisjoint((names.STATE, names.METADATA)):
@@ -46,14 +46,14 @@ def is_gone(store: Store, key: tuple[str, int]) -> bool:
     return not survey.certain and not (survey.tier is not None and survey.tier.resetting)
 
 
-def noted(data: Store) -> list[tuple[str, int]]:
+def list_held_partitions(data: Store) -> list[tuple[str, int]]:
     """The partitions that have a note in this data directory."""
     return [(match[1], int(match[2])) for entry in data.list() if (match := _NAME.fullmatch(entry.name))]
 
 
-def forget(data: Store, keys: Iterable[tuple[str, int]]) -> None:
+def remove_held_files(data: Store, keys: Iterable[tuple[str, int]]) -> None:
     """Remove the notes of these partitions from this data directory, with one sync."""
     for key in keys:
-        data.unlink(_name(key))
+        data.unlink(_held_file_name(key))
     if data.names_dirty:
-        data.sync_names()
+        data.sync_directory()

@@ -36,7 +36,7 @@ class _Index:
         self.last: tuple[int, ...] = (-1, 0)
         self.next = next(self._entries, None)
 
-    def see(self, entry: tuple[int, int]) -> None:
+    def advance_if_next(self, entry: tuple[int, int]) -> None:
         if entry == self.next:
             self.last, self.next = entry, next(self._entries, None)
 
@@ -49,7 +49,7 @@ class Scrub:
 
     def __init__(self, survey: Survey, *, replicated: bool) -> None:
         self.survey: Survey = survey
-        self.holes: list[Hole] = survey.head()
+        self.holes: list[Hole] = survey.leading_holes()
         self.stale: list[str] = []
         self.epochs: EpochCache = EpochCache()
         if survey.tier is not None and survey.log_start < survey.tier.floor:
@@ -59,38 +59,42 @@ class Scrub:
         self._aborts = AbortsCheck()
 
     @property
-    def losses(self) -> list[Hole]:
+    def confirmed_holes(self) -> list[Hole]:
         """The holes, without those in what a writer may have appended since the survey."""
         survey = self.survey
-        return [hole for hole in self.holes if hole.start < survey.certain or survey.following(hole.segment) < LONG_MAX]
+        return [
+            hole
+            for hole in self.holes
+            if hole.start < survey.certain or survey.next_segment_base(hole.segment) < LONG_MAX
+        ]
 
     @property
-    def finding(self) -> str:
+    def first_damage_message(self) -> str:
         """The first damage, in words."""
-        if self.losses:
-            return str(self.losses[0])
+        if self.confirmed_holes:
+            return str(self.confirmed_holes[0])
         # A power cut may tear a snapshot. That does no harm: a start sees the wrong CRC, and reads the log instead.
         return next((f"{name} does not match the log" for name in self.stale if not name.endswith(names.SNAPSHOT)), "")
 
-    def steps(self, offset: int | None = None) -> Generator[int, None, None]:
+    def scan_in_steps(self, offset: int | None = None) -> Generator[int, None, None]:
         """Read the log, or the segment of this offset. Yields each step's cost in bytes. Raises ``StorageError``."""
         survey, reached = self.survey, 0
-        for base in survey.bases if offset is None else survey.bases_from(offset):
+        for base in survey.bases if offset is None else survey.segment_bases_from(offset):
             if offset is not None and base > offset:
                 break
             sieve = Sieve(survey, base, reached)
             try:
-                yield from self._segment(base, sieve)
+                yield from self._scrub_segment(base, sieve)
             except StorageError as error:
                 if not isinstance(error.__cause__, FileNotFoundError):
                     raise
                 continue  # retention or compaction has removed the segment since the survey
             self._check_aborts(base, sieve.offset)
             reached = sieve.offset
-        self._check_small_files()
+        self._check_checkpoint_files()
 
-    def _segment(self, base: int, sieve: Sieve) -> Iterator[int]:
-        survey, stem = self.survey, names.stem(base)
+    def _scrub_segment(self, base: int, sieve: Sieve) -> Iterator[int]:
+        survey, stem = self.survey, names.segment_stem(base)
         # A writer adds an entry after its batch. So each entry that is read now has its batch in the file.
         offsets = _Index(survey.store, stem + names.INDEX, indexes.OFFSET_ENTRY)
         times = _Index(survey.store, stem + names.TIME_INDEX, indexes.TIME_ENTRY)
@@ -100,39 +104,41 @@ class Scrub:
                 self.holes.append(found)
                 continue
             position, header = found
-            offsets.see((header.last_offset - base, position))
+            offsets.advance_if_next((header.last_offset - base, position))
             if header.max_timestamp > newest:
                 newest = header.max_timestamp
-                times.see((newest, header.last_offset - base))
-            self._note(base, position, header)
+                times.advance_if_next((newest, header.last_offset - base))
+            self._track_epoch_and_aborts(base, position, header)
             cost += max(header.size, BATCH_BYTES)
             if cost >= STEP_BYTES:
                 yield cost
                 cost = 0
         self.bytes += sieve.position
-        end = survey.following(base)
+        end = survey.next_segment_base(base)
         self.stale += [index.name for index in (offsets, times) if index.missing or index.next]
-        if survey.size(end) and times.last[0] != newest:
+        if survey.segment_size(end) and times.last[0] != newest:
             self.stale.append(times.name)
         # A compacted segment may end early. Only its indexes tell that it was longer.
         indexed = max(offsets.next[0] if offsets.next else -1, times.next[1] if times.next else -1)
         if self._replicated and len(self.holes) == holes and sieve.offset <= base + indexed < end < LONG_MAX:
-            self.holes.append(sieve.rest("the index names records that are missing"))
+            self.holes.append(sieve.hole_to_segment_end("the index names records that are missing"))
         yield cost
 
-    def _note(self, base: int, position: int, header: BatchHeader) -> None:
+    def _track_epoch_and_aborts(self, base: int, position: int, header: BatchHeader) -> None:
         if header.leader_epoch > self.epochs.latest:
             self.epochs.assign(header.leader_epoch, header.base_offset)
         if header.is_transactional:
             ends = header.is_control and header.has_producer
-            self._aborts.note(header, Segment(self.survey.store, base).marker(position, header) if ends else None)
+            self._aborts.track_batch(
+                header, Segment(self.survey.store, base).read_marker_at(position, header) if ends else None
+            )
 
     def _check_aborts(self, base: int, end: int) -> None:
-        name = names.stem(base) + names.TXN_INDEX
-        if any(self._aborts.problems(txn_index.decode(self.survey.store.read(name, INDEX_MAX) or b""), end)):
+        name = names.segment_stem(base) + names.TXN_INDEX
+        if any(self._aborts.find_index_problems(txn_index.decode(self.survey.store.read(name, INDEX_MAX) or b""), end)):
             self.stale.append(name)
 
-    def _check_small_files(self) -> None:
+    def _check_checkpoint_files(self) -> None:
         survey, store = self.survey, self.survey.store
         if survey.epochs_wrong:
             self.stale.append(names.EPOCHS)
@@ -140,21 +146,21 @@ class Scrub:
             self.stale.append(names.TIER)
         if survey.start_wrong:
             self.stale.append(names.LOG_START)
-        for name in (names.stem(offset) + names.SNAPSHOT for offset in survey.snapshots):
-            sound = store.decoded(name, ProducerStates.decode_snapshot, INDEX_MAX) is not None
+        for name in (names.segment_stem(offset) + names.SNAPSHOT for offset in survey.snapshots):
+            sound = store.read_decoded(name, ProducerStates.decode_snapshot, INDEX_MAX) is not None
             if not sound and store.files.exists(store.path(name)):
                 self.stale.append(name)
 
 
-def sound_batches(survey: Survey, offset: int, end: int) -> bytes:
+def read_intact_batches(survey: Survey, offset: int, end: int) -> bytes:
     """Some batches from ``offset`` up to ``end`` at most, for a replica that has lost them. They stop at a hole."""
     if survey.swaps:
         raise StorageError(f"a compaction is replacing segments in {survey.store.directory}")
     if not survey.bases or offset < survey.bases[0]:
         return b""
     segment = begin = stop = -1
-    identities = {base: _identity(survey, base) for base in survey.bases_from(offset)[:2]}
-    for found in survey.walk(offset):
+    identities = {base: _segment_file_identity(survey, base) for base in survey.segment_bases_from(offset)[:2]}
+    for found in survey.walk_batches_and_holes(offset):
         if isinstance(found, Hole):
             if found.end > offset:
                 break
@@ -168,11 +174,11 @@ def sound_batches(survey: Survey, offset: int, end: int) -> bytes:
     if segment not in identities:
         return b""
     data = Segment(survey.store, segment).read(begin, stop - begin)
-    return data if _identity(survey, segment) == identities[segment] else b""
+    return data if _segment_file_identity(survey, segment) == identities[segment] else b""
 
 
-def _identity(survey: Survey, base: int) -> tuple[int, int]:
-    path = survey.store.path(names.stem(base) + names.LOG)
+def _segment_file_identity(survey: Survey, base: int) -> tuple[int, int]:
+    path = survey.store.path(names.segment_stem(base) + names.LOG)
     try:
         return survey.store.files.identity_at(path)
     except OSError as error:

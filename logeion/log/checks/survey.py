@@ -20,7 +20,7 @@ from logeion.wire.errors import CorruptMessageError, StorageError
 from ..config import LONG_MAX, LogConfig
 from ..disk import gaps, tier_file
 from ..disk.segment import Segment
-from ..disk.store import Store, failed
+from ..disk.store import Store, wrap_os_error
 from ..disk.walk import Walk
 from ..formats import checkpoints, names
 from ..formats import index as indexes
@@ -51,7 +51,9 @@ class Hole(NamedTuple):
     epoch: int | None = None
 
     def __str__(self) -> str:
-        return f"{names.stem(self.segment)}{names.LOG} at byte {self.position}, offset {self.start}: {self.what}"
+        return (
+            f"{names.segment_stem(self.segment)}{names.LOG} at byte {self.position}, offset {self.start}: {self.what}"
+        )
 
 
 def _select_base_offsets(parts: list[names.SegmentName], kind: str, state: str = "") -> list[int]:
@@ -70,16 +72,16 @@ class Survey:
         self.store: Store = store
         self.config: LogConfig = config
         # A writer appends first, and tells of it later. So the small files are read first.
-        self.state: checkpoints.State | None = store.decoded(names.STATE, checkpoints.State.decode)
+        self.state: checkpoints.State | None = store.read_decoded(names.STATE, checkpoints.State.decode)
         self.tier: TierState | None = tier_file.read(store)
-        saved_end = store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0
-        point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
+        saved_end = store.read_decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0
+        point = store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
         self.sizes: dict[str, int] = {entry.name: entry.size for entry in store.list()}
-        parts = [name for name in map(names.parse, self.sizes) if name is not None]
+        parts = [name for name in map(names.parse_segment_name, self.sizes) if name is not None]
         self.swaps: list[int] = _select_base_offsets(parts, names.LOG, names.SWAP)
         self.snapshots: list[int] = _select_base_offsets(parts, names.SNAPSHOT)
         bases = _select_base_offsets(parts, names.LOG)
-        lost_cache = store.has_lost_cache(point)
+        lost_cache = store.has_lost_page_cache(point)
         # Whether the log was in use when the host crashed or its volume was lost, and has not been opened since.
         self.crashed: bool = lost_cache and names.CLEAN_SHUTDOWN not in self.sizes
         self.recovery_point: int = point.offset if point else 0
@@ -90,7 +92,7 @@ class Survey:
         self.start: int = start
         # Whether the checkpoint of the log start, which has no CRC, contradicts the state file.
         self.start_wrong: bool = start_wrong
-        self.epochs: EpochCache | None = store.decoded(names.EPOCHS, EpochCache.decode, 1 << 24)
+        self.epochs: EpochCache | None = store.read_decoded(names.EPOCHS, EpochCache.decode, 1 << 24)
         starts = self._find_tiered_starts(bases)
         self.tiered: bool = starts is not None
         if starts is not None:
@@ -99,20 +101,20 @@ class Survey:
             self.start = max(self.start, self._infer_log_start(bases[0], was_synced=bool(point or saved_end)))
         self.log_start: int = self.start if starts is None else starts[0]
         self.bases: list[int] = bases[max(bisect_right(bases, self.start) - 1, 0) :]
-        self.gaps_end: int = gaps.end(store, compact=config.compact)
+        self.gaps_end: int = gaps.gapless_from_offset(store, compact=config.compact)
         # Whether batches have shown that the file of the leader epochs is wrong.
         self.epochs_wrong: bool = self.epochs is None and names.EPOCHS in self.sizes
 
     def _read_log_start(self) -> tuple[int, bool]:
         """The log start by its checkpoint and the state file, and whether the two contradict each other."""
-        deleted = self.store.decoded(names.LOG_START, checkpoints.decode_offset)
+        deleted = self.store.read_decoded(names.LOG_START, checkpoints.decode_offset)
         stated = self.state.log_start if self.state else 0
         has_both = names.LOG_START in self.sizes and self.state is not None
         return max(deleted or 0, stated), has_both and (deleted is None or deleted > stated)
 
     def _find_tiered_starts(self, bases: list[int]) -> tuple[int, int] | None:
         """The log start and the local start; None if the log is not tiered."""
-        starts = tier_file.starts(self.tier, self.state)
+        starts = tier_file.log_start_and_floor(self.tier, self.state)
         if starts is None and self.state is None and bases and names.TIER in self.sizes:
             return 0, bases[0]  # as recovery does
         return starts
@@ -138,7 +140,7 @@ class Survey:
         """The leader epoch that the file names for this offset; -1 if it names none."""
         return self.epochs.epoch_at(offset) if self.epochs else UNKNOWN
 
-    def refutes(self, offset: int, epoch: int) -> bool:
+    def contradicts_epoch(self, offset: int, epoch: int) -> bool:
         """Whether the small files speak against this epoch of a batch, although a power cut may have set them back."""
         if not self.crashed:
             return False
@@ -154,32 +156,36 @@ class Survey:
         """Whether compaction is known to have come as far as this offset."""
         return offset < self.gaps_end and (names.GAPS_END in self.sizes or names.CLEANER in self.sizes)
 
-    def size(self, base: int) -> int:
+    def segment_size(self, base: int) -> int:
         """The size of a segment when the directory was listed."""
-        return self.sizes.get(names.stem(base) + names.LOG, 0)
+        return self.sizes.get(names.segment_stem(base) + names.LOG, 0)
 
-    def following(self, base: int) -> int:
+    def next_segment_base(self, base: int) -> int:
         """The base offset of the next segment; ``LONG_MAX`` after the last one."""
         number = bisect_right(self.bases, base)
         return self.bases[number] if number < len(self.bases) else LONG_MAX
 
-    def bases_from(self, offset: int) -> list[int]:
+    def segment_bases_from(self, offset: int) -> list[int]:
         """The segment that holds this offset, and the later ones."""
         number = max(bisect_right(self.bases, offset) - 1, 0)
         # A failed roll leaves an empty segment behind, and the segment before it goes on growing.
-        while number and not self.size(self.bases[number]):
+        while number and not self.segment_size(self.bases[number]):
             number -= 1
         return self.bases[number:]
 
-    def head(self) -> list[Hole]:
+    def leading_holes(self) -> list[Hole]:
         """The hole before the first segment, if there is one."""
         missing = self.start < (self.bases[0] if self.bases else self.certain)
-        return [Hole(self.start, 0, 0, self.start, self.following(-1), "the segment is missing")] if missing else []
+        return (
+            [Hole(self.start, 0, 0, self.start, self.next_segment_base(-1), "the segment is missing")]
+            if missing
+            else []
+        )
 
-    def walk(self, offset: int) -> Iterator[tuple[int, int, BatchHeader] | Hole]:
+    def walk_batches_and_holes(self, offset: int) -> Iterator[tuple[int, int, BatchHeader] | Hole]:
         """Segment, position and header of the sound batches from about this offset on, and the holes between them."""
         reached = 0
-        for base in self.bases_from(offset):
+        for base in self.segment_bases_from(offset):
             sieve = Sieve(self, base, reached)
             for found in sieve.run(offset):
                 yield found if isinstance(found, Hole) else (base, *found)
@@ -191,81 +197,83 @@ class Sieve:
 
     def __init__(self, survey: Survey, base: int, reached: int = 0) -> None:
         self._survey, self._store, self._base = survey, survey.store, base
-        self._end = survey.following(base)
-        self._limit = self._end if survey.size(self._end) else LONG_MAX
+        self._end = survey.next_segment_base(base)
+        self._limit = self._end if survey.segment_size(self._end) else LONG_MAX
         self._fd = self._size = self._epoch = -1
         # The end of the last sound batch.
         self.position: int = 0
-        self.offset: int = base if survey.size(base) else max(base, reached)
+        self.offset: int = base if survey.segment_size(base) else max(base, reached)
 
     def run(self, offset: int = 0) -> Iterator[tuple[int, BatchHeader] | Hole]:
         """Position and header of the sound batches from about this offset on, and the holes between them."""
-        store, name = self._store, names.stem(self._base) + names.LOG
+        store, name = self._store, names.segment_stem(self._base) + names.LOG
         self._fd = store.open_read(name)
         try:
             self._size = store.files.size(self._fd)
             if offset > self._base and self._size:
                 self._seek(offset)
-            yield from self._sift()
+            yield from self._scan_batches_and_holes()
         except OSError as error:
             if error.errno != errno.EIO:
-                raise failed(error, "read", store.path(name)) from error
-            yield self.rest("the disk cannot read it")
+                raise wrap_os_error(error, "read", store.path(name)) from error
+            yield self.hole_to_segment_end("the disk cannot read it")
         finally:
             store.files.close(self._fd)
 
-    def rest(self, what: str, epoch: int | None = None) -> Hole:
+    def hole_to_segment_end(self, what: str, epoch: int | None = None) -> Hole:
         """The hole from the last sound batch to the segment's end."""
         return Hole(self._base, self.position, self._size, self.offset, self._end, what, epoch)
 
-    def _sift(self) -> Iterator[tuple[int, BatchHeader] | Hole]:
+    def _scan_batches_and_holes(self) -> Iterator[tuple[int, BatchHeader] | Hole]:
         while self.position < self._size:
-            walk, what, epoch = self._walk(self.position), "", None
+            walk, what, epoch = self._walk_from(self.position), "", None
             for position, header in walk:
-                if what := self._fault(position, header):
+                if what := self._find_header_fault(position, header):
                     epoch = header.leader_epoch
                     break
                 self.position, self.offset, self._epoch = walk.position, walk.next_offset, header.leader_epoch
                 yield position, header
             if self.position < self._size:
-                hole = self.rest(what or walk.fault.replace("torn", _TORN), epoch)
-                behind = self._behind()
+                hole = self.hole_to_segment_end(what or walk.fault.replace("torn", _TORN), epoch)
+                behind = self._find_batch_after_damage()
                 if behind is None:
                     yield hole
                     return
                 self.position, self.offset = behind
                 yield hole._replace(stop=self.position, end=self.offset)
         if self._ends_early():
-            yield self.rest("the records from here on are missing")
+            yield self.hole_to_segment_end("the records from here on are missing")
 
     def _ends_early(self) -> bool:
         survey = self._survey
         if self._end < LONG_MAX:
             return max(self.offset, survey.gaps_end) < self._end
-        return max(self.offset, survey.start) < survey.certain and (gaps.recorded(self._store) or 0) < survey.certain
+        return (
+            max(self.offset, survey.start) < survey.certain and (gaps.read_saved_end(self._store) or 0) < survey.certain
+        )
 
-    def _walk(self, position: int) -> Walk:
+    def _walk_from(self, position: int) -> Walk:
         return Walk(self._store.files, self._fd, position, self._size, next_offset=_LOWEST, check_from=_LOWEST)
 
-    def _at(self, position: int) -> BatchHeader | None:
+    def _valid_header_at(self, position: int) -> BatchHeader | None:
         """The batch at this position, if its CRC is right."""
-        return next((header for _, header in islice(self._walk(position), 1)), None)
+        return next((header for _, header in islice(self._walk_from(position), 1)), None)
 
-    def _fault(self, position: int, header: BatchHeader) -> str:
+    def _find_header_fault(self, position: int, header: BatchHeader) -> str:
         """What is wrong with the fields that the CRC does not cover."""
         survey, offset, epoch = self._survey, header.base_offset, header.leader_epoch
         if offset != self.offset:
-            after = self._at(position + header.size)
-            fits = header.next_offset <= (after.base_offset if after else self._end_behind_gap())
+            after = self._valid_header_at(position + header.size)
+            fits = header.next_offset <= (after.base_offset if after else self._max_end_after_gap())
             if not (fits and self.offset < offset <= survey.gaps_end):
                 return f"the batch there has offset {offset}"
         named = survey.epoch_at(offset)
         if epoch == named:
             return ""
-        after = self._at(position + header.size)
+        after = self._valid_header_at(position + header.size)
         later = after.leader_epoch if after else None
         if named == UNKNOWN or (survey.crashed and offset >= survey.recovery_point):
-            if epoch not in (self._epoch, later) and survey.refutes(offset, epoch):
+            if epoch not in (self._epoch, later) and survey.contradicts_epoch(offset, epoch):
                 return f"the batch has leader epoch {epoch}, which no other file confirms"
             in_order = self._epoch <= epoch and (later is None or not self._epoch <= later < epoch)
             return "" if in_order else f"leader epoch {epoch} is out of order"
@@ -276,7 +284,7 @@ class Sieve:
             return ""
         return f"the batch has leader epoch {epoch}, but {names.EPOCHS} says {named}"
 
-    def _end_behind_gap(self) -> int:
+    def _max_end_after_gap(self) -> int:
         """How far the segment's last batch may reach if a gap lies before it."""
         survey = self._survey
         if min(self._limit, survey.gaps_end) < LONG_MAX or names.STATE not in survey.sizes:
@@ -284,7 +292,7 @@ class Sieve:
         # No file says where the gaps end, but compaction leaves them only among committed records.
         return max(survey.certain, survey.committed)
 
-    def _behind(self) -> tuple[int, int] | None:
+    def _find_batch_after_damage(self) -> tuple[int, int] | None:
         """Position and offset of the next batch whose offset is confirmed: by the damaged header, or by what follows.
 
         The damaged header and the index say where to look. A search could find a batch inside a record's value.
@@ -293,20 +301,20 @@ class Sieve:
         length = int.from_bytes(head[8:LENGTH_OVERHEAD])
         lengths = (length, *(length ^ (1 << bit) for bit in range(32)))
         places = {self.position, *(self.position + LENGTH_OVERHEAD + length for length in lengths)}
-        places.update(place for _, place in indexes.OFFSET_ENTRY.iter_unpack(self._index()))
+        places.update(place for _, place in indexes.OFFSET_ENTRY.iter_unpack(self._read_offset_index()))
         predicted = (self.position + LENGTH_OVERHEAD + length, self.offset + int.from_bytes(head[_DELTA]) + 1)
         for place in sorted(place for place in places if self.position <= place < self._size):
-            header = self._at(place)
+            header = self._valid_header_at(place)
             if header is None or not self.offset < header.base_offset < self._limit:
                 continue
-            after = self._at(place + header.size)
+            after = self._valid_header_at(place + header.size)
             follows = after.base_offset if after else self._end if self._end < LONG_MAX else self._survey.certain
             sparse = header.next_offset < follows <= self._survey.gaps_end
             if (place, header.base_offset) == predicted or follows == header.next_offset or sparse:
                 return place, header.base_offset
-        return self._search() if self._survey.searches else None
+        return self._search_intact_tail() if self._survey.searches else None
 
-    def _search(self) -> tuple[int, int] | None:
+    def _search_intact_tail(self) -> tuple[int, int] | None:
         """The first batch from which sound batches lead to the end of the file, or to the end of the synced records.
 
         Batches inside a record's value do not reach the end of the file, because the record's headers follow them.
@@ -319,48 +327,48 @@ class Sieve:
                 if place < checked or not self.offset < offset < self._limit:
                     continue
                 walk = Walk(self._store.files, self._fd, place, self._size, next_offset=offset, check_from=offset)
-                if any(walk.position == self._size or self._ends_synced(header) for _, header in walk):
+                if any(walk.position == self._size or self._is_last_synced_batch(header) for _, header in walk):
                     return place, offset
                 checked = walk.position
         return None
 
-    def _ends_synced(self, header: BatchHeader) -> bool:
+    def _is_last_synced_batch(self, header: BatchHeader) -> bool:
         survey = self._survey
         return header.next_offset == survey.certain and header.leader_epoch == survey.epoch_at(header.base_offset)
 
-    def _index(self) -> bytes:
+    def _read_offset_index(self) -> bytes:
         try:
-            data = self._store.read(names.stem(self._base) + names.INDEX, INDEX_MAX) or b""
+            data = self._store.read(names.segment_stem(self._base) + names.INDEX, INDEX_MAX) or b""
         except StorageError:
             return b""  # the index only shortens a search
         return data[: len(data) - len(data) % indexes.OFFSET_ENTRY.size]
 
     def _seek(self, offset: int) -> None:
-        data, entry = self._index(), indexes.OFFSET_ENTRY
+        data, entry = self._read_offset_index(), indexes.OFFSET_ENTRY
         indexed = self._survey.indexed
         if indexed is not None and indexed.segment == self._base and offset <= self._survey.recovery_point:
             # A power cut may have left zeros behind these entries, which would mislead the search.
             data = data[: indexed.offsets * entry.size]
-        found = indexes.floor(
+        found = indexes.floor_entry(
             lambda size, at: data[at : at + size], entry, len(data) // entry.size, offset - self._base
         )
-        if found and (header := self._at(found[1])) and header.last_offset == self._base + found[0]:
+        if found and (header := self._valid_header_at(found[1])) and header.last_offset == self._base + found[0]:
             self.position, self.offset = found[1], header.base_offset
 
 
-def damage_at_start(store: Store, config: LogConfig) -> str:
+def find_damage_at_startup(store: Store, config: LogConfig) -> str:
     """Damage that recovery would take for the trace of a crash, or would not see. The log would then be shorter than
     what its replica has acknowledged, and as a leader it would have the followers cut theirs."""
     survey = Survey(store, config)
     if survey.start_wrong:
         return f"{names.LOG_START} contradicts {names.STATE}"
-    for hole in survey.head():
+    for hole in survey.leading_holes():
         return str(hole)
-    if survey.swaps and not survey.size(survey.bases[-1]):
+    if survey.swaps and not survey.segment_size(survey.bases[-1]):
         return ""  # the last batches lie in segments that a compaction is replacing
-    for found in survey.walk(survey.recovery_point if survey.crashed else LONG_MAX):
+    for found in survey.walk_batches_and_holes(survey.recovery_point if survey.crashed else LONG_MAX):
         if isinstance(found, Hole):
-            inside = found.stop < survey.size(found.segment) and (config.flush == "ack" or not survey.crashed)
+            inside = found.stop < survey.segment_size(found.segment) and (config.flush == "ack" or not survey.crashed)
             # Only after a crash of the host does recovery check CRCs. Otherwise it would keep a whole, damaged batch.
             kept = not survey.crashed and found.what != _TORN
             return str(found) if inside or kept or found.start < survey.certain or found.epoch is not None else ""
@@ -370,7 +378,7 @@ def damage_at_start(store: Store, config: LogConfig) -> str:
 def has_wrong_length(store: Store, config: LogConfig, base: int, walk: Walk) -> bool:
     """Whether the batch that has ended this walk only looks torn: a sound batch follows it, or its CRC is right."""
     survey = Survey(store, config)
-    size = survey.size(base)
+    size = survey.segment_size(base)
     if any(isinstance(found, Hole) and found.stop < size for found in Sieve(survey, base).run(walk.next_offset)):
         return True
     rest = size - walk.position
@@ -384,12 +392,12 @@ def has_wrong_length(store: Store, config: LogConfig, base: int, walk: Walk) -> 
     return True
 
 
-def damage_in_range(store: Store, walk: Walk, offset: int, epochs: EpochCache, *, compact: bool) -> str:
+def find_damage_in_range(store: Store, walk: Walk, offset: int, epochs: EpochCache, *, compact: bool) -> str:
     """What is wrong with the batches that a leader is about to send from ``offset`` on. Raises ``OSError`` too."""
     gaps_end = 0
     for position, header in walk:
         first = header.base_offset
-        if first > max(offset, gaps_end) and first > (gaps_end := gaps.end(store, compact=compact)):
+        if first > max(offset, gaps_end) and first > (gaps_end := gaps.gapless_from_offset(store, compact=compact)):
             return f"at byte {position}: offset {first} follows offset {offset - 1}"
         if epochs.epoch_at(first) not in (header.leader_epoch, UNKNOWN):
             return f"at byte {position}: offset {first} was not written in leader epoch {header.leader_epoch}"

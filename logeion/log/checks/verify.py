@@ -64,11 +64,11 @@ class Verifier:
         # The offset after each epoch's last batch. Compaction may have removed the first batches of the next epoch.
         self._epoch_ends: dict[int, int] = {}
         self._aborts = AbortsCheck()
-        self._survey = survey = self._log.survey(LogConfig())
+        self._survey = survey = self._log.build_survey(LogConfig())
         # A node syncs the recovery point before it begins a second segment. Other directories were copied here.
         opened = names.RECOVERY_POINT in survey.sizes or (names.LOCK in survey.sizes and len(survey.bases) == 1)
         # The segments that the next start checks and indexes anew.
-        self._unsynced = survey.bases_from(survey.recovery_point) if survey.crashed and opened else []
+        self._unsynced = survey.segment_bases_from(survey.recovery_point) if survey.crashed and opened else []
 
     def run(self) -> Report:
         """The report; without ``problems`` all is well. Raises ``StorageError`` for a file that cannot be read."""
@@ -76,19 +76,19 @@ class Verifier:
         report.start_offset = self._log.segments[0].base
         end = -1
         for segment in self._log.segments:
-            name = names.stem(segment.base) + names.LOG
+            name = names.segment_stem(segment.base) + names.LOG
             if segment.base < end:
-                self._problem(
+                self._report_problem(
                     name, -1, f"the segment begins at offset {segment.base}, but the previous segment ends at {end}"
                 )
-            end = self._segment(segment, last=segment is self._log.segments[-1])
+            end = self._check_segment(segment, last=segment is self._log.segments[-1])
         report.end_offset = end
         if self._survey.crashed and not report.problems and not self._survey.swaps:
-            self._check_complete()
+            self._check_no_missing_records()
         for producer, first in self._aborts.open.items():
             report.notes.append(f"producer {producer} has an open transaction from offset {first}")
         self._check_epochs(end)
-        self._check_small_files(end)
+        self._check_checkpoint_files(end)
         self._check_journal()
         self._check_tier()
         return report
@@ -96,9 +96,9 @@ class Verifier:
     def _check_tier(self) -> None:
         survey = self._survey
         if survey.tier is None and (survey.tiered or names.TIER in survey.sizes):
-            self._problem(names.TIER, -1, "the file is missing or damaged; the next start writes it again")
-        for hole in survey.head() if survey.tiered else ():
-            self._problem(names.stem(hole.segment) + names.LOG, -1, hole.what)
+            self._report_problem(names.TIER, -1, "the file is missing or damaged; the next start writes it again")
+        for hole in survey.leading_holes() if survey.tiered else ():
+            self._report_problem(names.segment_stem(hole.segment) + names.LOG, -1, hole.what)
         if survey.log_start < survey.start:
             self._report.notes.append(
                 f"offsets {survey.log_start} to {survey.start - 1} are only in the store, and were not checked"
@@ -111,13 +111,13 @@ class Verifier:
         # If the segment lacks these bytes too, that is a problem of the segment.
         notes += [f"{self._log.store.path(name)}: the journal has damaged entries" for name in files.damaged]
 
-    def _check_complete(self) -> None:
-        for found in self._survey.walk(self._survey.recovery_point):
+    def _check_no_missing_records(self) -> None:
+        for found in self._survey.walk_batches_and_holes(self._survey.recovery_point):
             if isinstance(found, Hole) and found.start < self._survey.certain:
-                self._problem(names.stem(found.segment) + names.LOG, found.position, found.what)
+                self._report_problem(names.segment_stem(found.segment) + names.LOG, found.position, found.what)
 
-    def _problem(self, name: str, position: int, what: str, *, harmless: bool = False) -> None:
-        path, parts = self._log.store.path(name), names.parse(name)
+    def _report_problem(self, name: str, position: int, what: str, *, harmless: bool = False) -> None:
+        path, parts = self._log.store.path(name), names.parse_segment_name(name)
         if harmless or (parts is not None and parts.kind != names.LOG and parts.base in self._unsynced):
             self._report.notes.append(f"{path}: {what}; a power cut can cause this, and a start copes with it")
         else:
@@ -134,22 +134,22 @@ class Verifier:
             for hole in holes
         )
 
-    def _segment(self, segment: OfflineSegment, *, last: bool) -> int:
-        name = names.stem(segment.base) + names.LOG
+    def _check_segment(self, segment: OfflineSegment, *, last: bool) -> int:
+        name = names.segment_stem(segment.base) + names.LOG
         places: list[tuple[int, int, int]] = []
         newest = -1
         end = segment.base
-        for position, header, _walk in self._log.walk(segment, check=True):
+        for position, header, _walk in self._log.walk_batches(segment, check=True):
             newest = max(newest, header.max_timestamp)
             places.append((position, header.last_offset, newest))
             end = self._epoch_ends[header.leader_epoch] = header.next_offset
             self._report.batches += 1
             self._report.records += header.count
             if header.is_transactional:
-                self._note_transactional(segment, position, header)
+                self._track_transactional_batch(segment, position, header)
             if not self._epochs or self._epochs[-1][0] != header.leader_epoch:
                 if self._epochs and self._epochs[-1][0] > header.leader_epoch:
-                    self._problem(
+                    self._report_problem(
                         name, position, f"leader epoch {header.leader_epoch} follows epoch {self._epochs[-1][0]}"
                     )
                 self._epochs.append((header.leader_epoch, header.base_offset))
@@ -162,39 +162,39 @@ class Verifier:
             )
         elif walk.fault:
             what = "the last batch is incomplete" if walk.fault == "torn" else walk.fault
-            self._problem(name, walk.position, what, harmless=self._is_torn(segment, end))
+            self._report_problem(name, walk.position, what, harmless=self._is_torn(segment, end))
         elif walk.position < segment.size:
-            self._problem(name, walk.position, "these bytes are not a batch")
+            self._report_problem(name, walk.position, "these bytes are not a batch")
         if not walk.fault or last:
             self._check_index(segment, places)
             self._check_time_index(segment, places)
         self._check_aborts(segment, end)
         return end
 
-    def _note_transactional(self, segment: OfflineSegment, position: int, header: BatchHeader) -> None:
+    def _track_transactional_batch(self, segment: OfflineSegment, position: int, header: BatchHeader) -> None:
         try:
-            self._aborts.note(header, self._log.marker(segment, position, header))
+            self._aborts.track_batch(header, self._log.read_marker_at(segment, position, header))
         except CorruptMessageError as error:
-            self._problem(names.stem(segment.base) + names.LOG, position, str(error))
+            self._report_problem(names.segment_stem(segment.base) + names.LOG, position, str(error))
 
     def _check_aborts(self, segment: OfflineSegment, end: int) -> None:
-        name = names.stem(segment.base) + names.TXN_INDEX
+        name = names.segment_stem(segment.base) + names.TXN_INDEX
         entries = txn_index.decode(self._log.store.read(name, 1 << 30) or b"")
-        for position, what in islice(self._aborts.problems(entries, end), 1):
-            self._problem(name, position, what)
+        for position, what in islice(self._aborts.find_index_problems(entries, end), 1):
+            self._report_problem(name, position, what)
 
-    def _entries(self, segment: OfflineSegment, suffix: str) -> list[tuple[int, int]]:
-        name = names.stem(segment.base) + suffix
+    def _read_index_entries(self, segment: OfflineSegment, suffix: str) -> list[tuple[int, int]]:
+        name = names.segment_stem(segment.base) + suffix
         entry = indexes.OFFSET_ENTRY if suffix == names.INDEX else indexes.TIME_ENTRY
-        size = self._log.size(name)
+        size = self._log.file_size(name)
         if size < 0:
-            self._problem(name, -1, "the file is missing; the next start writes it again")
+            self._report_problem(name, -1, "the file is missing; the next start writes it again")
             return []
         fd = self._log.store.open_read(name)
         try:
             data = self._log.files.read_exactly(fd, size // entry.size * entry.size, 0)
         except OSError as error:
-            self._problem(name, -1, f"the file cannot be read: {error.strerror or error}")
+            self._report_problem(name, -1, f"the file cannot be read: {error.strerror or error}")
             return []
         finally:
             self._log.files.close(fd)
@@ -203,13 +203,13 @@ class Verifier:
         return [(row[0], row[1]) for row in entry.iter_unpack(data[: len(data) // entry.size * entry.size])]
 
     def _check_index(self, segment: OfflineSegment, places: list[tuple[int, int, int]]) -> None:
-        name = names.stem(segment.base) + names.INDEX
+        name = names.segment_stem(segment.base) + names.INDEX
         before = (-1, -1)
         walked = self._log.last_walk.position
-        for number, (relative, position) in enumerate(self._entries(segment, names.INDEX)):
+        for number, (relative, position) in enumerate(self._read_index_entries(segment, names.INDEX)):
             at = number * indexes.OFFSET_ENTRY.size
             if (relative, position) <= before or relative < 0:
-                self._problem(name, at, "the entries are out of order")
+                self._report_problem(name, at, "the entries are out of order")
                 return
             before = (relative, position)
             if position >= walked:
@@ -218,21 +218,21 @@ class Verifier:
             begins = found < len(places) and places[found][0] == position
             # Kafka's own entries name the last offset of several batches written at once.
             if not begins or (places[found][1] < segment.base + relative and found + 1 == len(places)):
-                self._problem(name, at, f"offset {segment.base + relative} is not at byte {position} of the log")
+                self._report_problem(name, at, f"offset {segment.base + relative} is not at byte {position} of the log")
                 return
 
     def _check_time_index(self, segment: OfflineSegment, places: list[tuple[int, int, int]]) -> None:
-        name = names.stem(segment.base) + names.TIME_INDEX
+        name = names.segment_stem(segment.base) + names.TIME_INDEX
         before = (-1, -1)
-        for number, (timestamp, relative) in enumerate(self._entries(segment, names.TIME_INDEX)):
+        for number, (timestamp, relative) in enumerate(self._read_index_entries(segment, names.TIME_INDEX)):
             at = number * indexes.TIME_ENTRY.size
             if timestamp <= before[0] or relative < before[1]:
-                self._problem(name, at, "the entries are out of order")
+                self._report_problem(name, at, "the entries are out of order")
                 return
             before = (timestamp, relative)
             found = bisect_left(places, segment.base + relative, key=lambda place: place[1])
             if found < len(places) and places[found][1] == segment.base + relative and places[found][2] > timestamp:
-                self._problem(
+                self._report_problem(
                     name, at, f"a record at or before offset {segment.base + relative} is newer than the entry"
                 )
                 return
@@ -244,16 +244,16 @@ class Verifier:
         try:
             cache = EpochCache.decode(data)
         except MalformedError as error:
-            self._problem(
+            self._report_problem(
                 names.EPOCHS, -1, str(error), harmless=self._survey.crashed and not self._survey.recovery_point
             )
             return
-        start = max(self._log_start(), self._survey.start)
+        start = max(self._read_log_start(), self._survey.start)
         written = EpochCache(self._epochs)
         for offset in sorted({offset for _epoch, offset in self._epochs + cache.entries}):
             epoch = written.epoch_at(offset)
             if start <= offset < min(end, self._epoch_ends.get(epoch, 0)) and 0 <= epoch != cache.epoch_at(offset):
-                self._problem(
+                self._report_problem(
                     names.EPOCHS,
                     -1,
                     f"offset {offset} was written in epoch {epoch}, not {cache.epoch_at(offset)}",
@@ -261,18 +261,18 @@ class Verifier:
                 )
                 return
 
-    def _log_start(self) -> int:
+    def _read_log_start(self) -> int:
         data = self._log.store.read(names.LOG_START, checkpoints.LIMIT)
         try:
             return checkpoints.decode_offset(data) if data else self._report.start_offset
         except MalformedError as error:
-            self._problem(names.LOG_START, -1, str(error))
+            self._report_problem(names.LOG_START, -1, str(error))
             return self._report.start_offset
 
-    def _check_small_files(self, end: int) -> None:
+    def _check_checkpoint_files(self, end: int) -> None:
         newest = max((name for name in self._log.entries if name.endswith(names.SNAPSHOT)), default="")
         for name, entry in sorted(self._log.entries.items()):
-            parts = names.parse(name)
+            parts = names.parse_segment_name(name)
             if parts is not None and parts.kind == names.SNAPSHOT and not parts.state:
                 data = self._log.store.read(name, 1 << 30) or b""
                 try:
@@ -280,20 +280,22 @@ class Verifier:
                 except MalformedError as error:
                     # Not every snapshot is synced, and a start does not read the older ones.
                     torn = not any(data) or (name < newest and producer_snapshot.looks_torn(data))
-                    self._problem(name, -1, str(error), harmless=self._survey.crashed or torn)
-            elif parts is None and entry.regular and names.looks_like_segment(name) and not names.is_known(name):
-                self._problem(name, -1, "a foreign file: the name is similar to a segment's, but not valid")
-        if self._log.size(names.FAILED) >= 0:
+                    self._report_problem(name, -1, str(error), harmless=self._survey.crashed or torn)
+            elif parts is None and entry.regular and names.looks_like_segment(name) and not names.is_known_file(name):
+                self._report_problem(name, -1, "a foreign file: the name is similar to a segment's, but not valid")
+        if self._log.file_size(names.FAILED) >= 0:
             failure = checkpoints.decode_failure(self._log.store.read(names.FAILED, checkpoints.LIMIT) or b"")
-            self._problem(names.FAILED, -1, f"a sync of this log has failed: {failure.cause}")
+            self._report_problem(names.FAILED, -1, f"a sync of this log has failed: {failure.cause}")
         if (mark := self._log.store.read(names.DAMAGED, checkpoints.LIMIT)) is not None:
-            self._problem(names.DAMAGED, -1, f"the log waits for its repair: {mark.decode(errors='replace').strip()}")
+            self._report_problem(
+                names.DAMAGED, -1, f"the log waits for its repair: {mark.decode(errors='replace').strip()}"
+            )
         topic_id = self._log.store.read(names.METADATA, checkpoints.LIMIT)
         if topic_id and not checkpoints.is_torn_topic_id(topic_id):
             try:
                 checkpoints.decode_topic_id(topic_id)
             except MalformedError as error:
-                self._problem(names.METADATA, -1, str(error))
+                self._report_problem(names.METADATA, -1, str(error))
         synced_end = self._log.store.read(names.SYNCED_END, checkpoints.LIMIT)
         if synced_end:
             try:

@@ -25,7 +25,7 @@ class AbortsCheck:
         # begin. Compaction and retention remove a transaction's first records.
         self._aborts: dict[int, tuple[int, range]] = {}
 
-    def note(self, header: BatchHeader, marker: Marker | None) -> None:
+    def track_batch(self, header: BatchHeader, marker: Marker | None) -> None:
         """The next transactional batch, which may be a marker."""
         producer, offset = header.producer_id, header.base_offset
         if marker is not None:
@@ -36,7 +36,7 @@ class AbortsCheck:
         elif header.count and not header.is_control:
             self.open.setdefault(producer, offset)
 
-    def problems(self, entries: list[Ended], end: int) -> Iterator[tuple[int, str]]:
+    def find_index_problems(self, entries: list[Ended], end: int) -> Iterator[tuple[int, str]]:
         """Position and description of each fault in the index of a segment that was read up to offset ``end``."""
         aborts, self._aborts = self._aborts, {}
         for number, entry in enumerate(entries):

@@ -30,7 +30,7 @@ from ..log import Log
 from ..steps import Steps, Syncs
 from .compacted_transactions import CompactedTransactions
 from .offset_map import KEY_BYTES, OffsetMap
-from .passes import Cleaner, map_segments
+from .passes import Cleaner, build_offset_map
 
 # The maximum number of segments that one swap replaces, because a swap is one step.
 _GROUP_MAX = 100
@@ -44,66 +44,71 @@ def compaction(log: Log, now_ms: int, *, map_bytes: int = LONG_MAX) -> Steps[Non
     A truncation, a reset or retention between two steps ends the compaction early. ``map_bytes`` limits the map of
     keys. Raises ``StorageError``.
     """
-    log.lock.check_usable()
-    if not _is_compacted(log):
+    log.lock.ensure_usable()
+    if not _is_compaction_enabled(log):
         return
-    close_overdue(log, now_ms)
+    roll_if_overdue(log, now_ms)
     if log.durability.stored_end > log.durability.recovery_point:
         yield Syncs()
-        log.raise_recovery_point()
+        log.advance_recovery_point()
         yield None
-        if not _is_compacted(log):
+        if not _is_compaction_enabled(log):
             return
-    candidates = _cleanable(log, now_ms, log.durability.recovery_point)
-    if not _worthwhile(log, candidates, now_ms):
+    candidates = _cleanable_segments(log, now_ms, log.durability.recovery_point)
+    if not _is_worth_compacting(log, candidates, now_ms):
         return
     generation, start, first = log.generation, log.start_offset, candidates[0].base
-    end = log.segment_files.end_of(candidates[-1])
+    end = log.segment_files.end_offset_of(candidates[-1])
     begin = max(cleaner_checkpoint.read(log.store), first)
     # After an earlier release's truncation the checkpoint may lie inside a batch.
-    if (found := _between(log, begin, end)[0].locate(begin)) is not None:
+    if (found := _segments_between(log, begin, end)[0].locate_batch(begin)) is not None:
         begin = min(begin, found[1].base_offset)
     keys = min(log.config.compaction_keys, map_bytes // KEY_BYTES)
-    with closing(_rounds(log, begin, end, keys, now_ms)) as steps:
+    with closing(_run_compaction_rounds(log, begin, end, keys, now_ms)) as steps:
         for need in steps:
             yield need
-            if log.generation != generation or log.start_offset != start or first not in log.segments or log.tier.is_on:
+            if (
+                log.generation != generation
+                or log.start_offset != start
+                or first not in log.segments
+                or log.tier.is_enabled
+            ):
                 return
 
 
-def _is_compacted(log: Log) -> bool:
-    return log.config.compact and not log.tier.is_on
+def _is_compaction_enabled(log: Log) -> bool:
+    return log.config.compact and not log.tier.is_enabled
 
 
-def _rounds(log: Log, begin: int, end: int, keys: int, now_ms: int) -> Steps[None]:
+def _run_compaction_rounds(log: Log, begin: int, end: int, keys: int, now_ms: int) -> Steps[None]:
     while begin < end:
         transactions = CompactedTransactions()
-        for aborted in log.aborts.ending_from(0):
-            transactions.add(aborted)
+        for aborted in log.aborts.read_aborts_from(0):
+            transactions.add_aborted(aborted)
             yield None
         # The map must have room for any one batch, or no round would get past that batch.
         room = min(end - begin, max(keys, log.config.max_decoded_records))
         with closing(OffsetMap(begin, room)) as latest:
-            yield from map_segments(log, _between(log, begin, end), latest, transactions, end)
-            segments = _between(log, 0, latest.end)
-            stop = log.segment_files.end_of(segments[-1])
+            yield from build_offset_map(log, _segments_between(log, begin, end), latest, transactions, end)
+            segments = _segments_between(log, 0, latest.end)
+            stop = log.segment_files.end_offset_of(segments[-1])
             yield Syncs()
-            gaps.allow(log.store, stop, log.end_offset)
+            gaps.allow_below(log.store, stop, log.end_offset)
             yield None
-            for group in _groups(log, segments):
+            for group in _group_segments_by_size(log, segments):
                 cleaner = Cleaner(log, group, latest, transactions, now_ms, stop)
                 try:
                     yield from cleaner.run()
                     yield Syncs()
-                    cleaner.swap()
+                    cleaner.swap_in_segment()
                 finally:
-                    cleaner.discard()
+                    cleaner.discard_output()
                 yield None
         begin = latest.end
         cleaner_checkpoint.advance(log.store, begin)
 
 
-def _between(log: Log, begin: int, end: int) -> list[Segment]:
+def _segments_between(log: Log, begin: int, end: int) -> list[Segment]:
     """The segments with offsets in this range."""
     if begin >= end:
         return []
@@ -114,27 +119,27 @@ def is_due(log: Log, now_ms: int) -> bool:
     """Whether a compaction would have work. A log at rest stays at rest. Raises ``StorageError``."""
     if not log.config.compact:
         return False
-    if _is_overdue(log, now_ms):
+    if _is_roll_overdue(log, now_ms):
         return True
-    candidates = _cleanable(log, now_ms, max(log.durability.stored_end, log.durability.recovery_point))
-    return _worthwhile(log, candidates, now_ms)
+    candidates = _cleanable_segments(log, now_ms, max(log.durability.stored_end, log.durability.recovery_point))
+    return _is_worth_compacting(log, candidates, now_ms)
 
 
-def close_overdue(log: Log, now_ms: int) -> bool:
+def roll_if_overdue(log: Log, now_ms: int) -> bool:
     """Close the active segment if its first record is older than ``max.compaction.lag.ms``, so that it is compacted.
 
     Returns whether the segment was closed. New records close it by their timestamps. Old records that are loaded into a
     topic do not: each compaction reads the whole log, so the segment is closed only after a pause in the writes. Raises
     ``StorageError``.
     """
-    overdue = _is_overdue(log, now_ms)
+    overdue = _is_roll_overdue(log, now_ms)
     if overdue:
         log.roll()
     return overdue
 
 
-def _is_overdue(log: Log, now_ms: int) -> bool:
-    active, limit = log.active, log.config.max_compaction_lag_ms
+def _is_roll_overdue(log: Log, now_ms: int) -> bool:
+    active, limit = log.active_segment, log.config.max_compaction_lag_ms
     if not log.config.compact or limit == LONG_MAX or not active.size:
         return False
     written = active.modified_ms()
@@ -144,24 +149,28 @@ def _is_overdue(log: Log, now_ms: int) -> bool:
     return now_ms - (began if began >= 0 else written) > limit
 
 
-def _cleanable(log: Log, now_ms: int, recovery_point: int) -> list[Segment]:
+def _cleanable_segments(log: Log, now_ms: int, recovery_point: int) -> list[Segment]:
     # The entries of a journal name positions, so their segment must stay as it is.
-    limit = min(log.last_stable_offset, recovery_point, *(link.segment for link in log.links.all))
+    limit = min(log.last_stable_offset, recovery_point, *(link.segment for link in log.links.all_links))
     youngest = now_ms - log.config.min_compaction_lag_ms
     found = []
     for segment in log.segments.values():
-        if segment is log.active or log.segment_files.end_of(segment) > limit or segment in log.unsynced:
+        if (
+            segment is log.active_segment
+            or log.segment_files.end_offset_of(segment) > limit
+            or segment in log.unsynced_segments
+        ):
             break
-        if log.config.min_compaction_lag_ms and segment.youngest_ms() > youngest:
+        if log.config.min_compaction_lag_ms and segment.retention_timestamp_ms() > youngest:
             break
         found.append(segment)
     return found
 
 
-def _worthwhile(log: Log, candidates: list[Segment], now_ms: int) -> bool:
+def _is_worth_compacting(log: Log, candidates: list[Segment], now_ms: int) -> bool:
     if not candidates:
         return False
-    dirty = _between(log, cleaner_checkpoint.read(log.store), log.segment_files.end_of(candidates[-1]))
+    dirty = _segments_between(log, cleaner_checkpoint.read(log.store), log.segment_files.end_offset_of(candidates[-1]))
     if not dirty:
         return False
     total = sum(segment.size for segment in candidates)
@@ -174,14 +183,14 @@ def _worthwhile(log: Log, candidates: list[Segment], now_ms: int) -> bool:
     return now_ms - first > log.config.max_compaction_lag_ms
 
 
-def _groups(log: Log, segments: list[Segment]) -> Iterator[list[Segment]]:
+def _group_segments_by_size(log: Log, segments: list[Segment]) -> Iterator[list[Segment]]:
     """Groups of neighbouring segments that fit into one segment together."""
     group: list[Segment] = []
     for segment in segments:
         fits = (
             0 < len(group) < _GROUP_MAX
             and sum(segment.size for segment in group) + segment.size <= log.config.segment_bytes
-            and log.segment_files.end_of(segment) - group[0].base <= indexes.MAX_RELATIVE
+            and log.segment_files.end_offset_of(segment) - group[0].base <= indexes.MAX_RELATIVE
         )
         if group and not fits:
             yield group

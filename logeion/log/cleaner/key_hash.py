@@ -47,16 +47,16 @@ def siphash(k0: u64, k1: u64, data: bytes) -> tuple[u64, u64]:
     at: i64 = 0
     while at <= size:
         word = _read_word(data, at, at + 8) if at + 8 <= size else _read_word(data, at, size) | u64(size & 255) << 56
-        v0, v1, v2, v3 = _mix(v0, v1, v2, v3 ^ word, 2)
+        v0, v1, v2, v3 = _run_sip_rounds(v0, v1, v2, v3 ^ word, 2)
         v0 ^= word
         at += 8
-    v0, v1, v2, v3 = _mix(v0, v1, v2 ^ 0xEE, v3, 4)
+    v0, v1, v2, v3 = _run_sip_rounds(v0, v1, v2 ^ 0xEE, v3, 4)
     first = v0 ^ v1 ^ v2 ^ v3
-    v0, v1, v2, v3 = _mix(v0, v1 ^ 0xDD, v2, v3, 4)
+    v0, v1, v2, v3 = _run_sip_rounds(v0, v1 ^ 0xDD, v2, v3, 4)
     return first, v0 ^ v1 ^ v2 ^ v3
 
 
-def _mix(v0: u64, v1: u64, v2: u64, v3: u64, rounds: i64) -> tuple[u64, u64, u64, u64]:
+def _run_sip_rounds(v0: u64, v1: u64, v2: u64, v3: u64, rounds: i64) -> tuple[u64, u64, u64, u64]:
     while rounds:
         v0 = (v0 + v1) & _WORD
         v2 = (v2 + v3) & _WORD

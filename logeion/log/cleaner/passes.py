@@ -12,17 +12,17 @@ from typing import Final
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, read_header
 from logeion.wire.errors import StorageError
 
-from ..batches.bodies import UNREADABLE, with_body
+from ..batches.bodies import UNREADABLE, with_decompressed_body
 from ..config import LONG_MAX
 from ..disk.segment import Segment
 from ..disk.swap import finish_swap
 from ..formats import index as indexes
 from ..formats import names
 from ..log import Log
-from ..reading.lookup import check_batch
-from ..restart.snapshots import drop_merged
+from ..reading.lookup import check_batch_crc
+from ..restart.snapshots import drop_orphaned_snapshots
 from ..steps import Steps, Syncs, T
-from .compacted_batch import emptied, map_keys, rebuilt, thinned
+from .compacted_batch import add_keys_to_offset_map, build_empty_batch, drop_outdated_records, rebuild_batch
 from .compacted_transactions import CompactedTransactions
 from .offset_map import SPAN_MAX, OffsetMap
 
@@ -49,41 +49,43 @@ class _BatchReader:
             self._piece = segment.read(position, max(header.size, min(_READ_BYTES, segment.size - position)))
             self._piece_at = position
         batch = self._piece[position - self._piece_at : position - self._piece_at + header.size]
-        check_batch(segment, position, header, batch)
+        check_batch_crc(segment, position, header, batch)
         return batch
 
 
-def map_segments(
+def build_offset_map(
     log: Log, segments: list[Segment], latest: OffsetMap, transactions: CompactedTransactions, end: int
 ) -> Steps[None]:
     """Note the keys of whole batches up to ``end``, or until the map is full."""
     for segment in segments:
         reader = _BatchReader(segment)
-        for position, header in segment.walk(0):
+        for position, header in segment.walk_batches(0):
             if header.last_offset >= latest.base and not header.is_control and not transactions.is_aborted(header):
-                if _count_readable(log, header) > latest.room or header.next_offset - latest.base > SPAN_MAX:
+                if _readable_record_count(log, header) > latest.room or header.next_offset - latest.base > SPAN_MAX:
                     latest.end = header.base_offset
                     return
-                yield from _decoded(log, reader.read(position, header), header, partial(map_keys, latest))
+                yield from _apply_to_records(
+                    log, reader.read(position, header), header, partial(add_keys_to_offset_map, latest)
+                )
             yield None
     latest.end = end
 
 
-def _count_readable(log: Log, header: BatchHeader) -> int:
+def _readable_record_count(log: Log, header: BatchHeader) -> int:
     """A batch that claims more records than this is not read."""
     return min(header.count, min(header.last_offset_delta + 1, log.config.max_decoded_records))
 
 
-def _decoded(
+def _apply_to_records(
     log: Log, batch: bytes, header: BatchHeader, use: Callable[[BatchHeader, memoryview], Steps[T]]
 ) -> Steps[T | None]:
     """What ``use`` makes of the records; None if they cannot be read. That is the producer's fault, and no damage."""
-    if header.count > _count_readable(log, header):
+    if header.count > _readable_record_count(log, header):
         return None
     try:
         if not header.codec:
             return (yield from use(header, memoryview(batch)[HEADER_SIZE:]))
-        return (yield from with_body(batch, header, log.config, partial(use, header)))
+        return (yield from with_decompressed_body(batch, header, log.config, partial(use, header)))
     except UNREADABLE:
         return None
 
@@ -107,7 +109,7 @@ class Cleaner:
         self._latest = latest
         self._now_ms = now_ms
         self._store = log.store
-        self._name = names.stem(group[0].base)
+        self._name = names.segment_stem(group[0].base)
         self._builder = indexes.IndexBuilder(group[0].base, log.config.index_interval_bytes)
         self._fd = -1
         self._size = self._synced = 0
@@ -123,10 +125,10 @@ class Cleaner:
         self._fd = self._store.open_write(self._name + names.LOG + names.CLEANED, create=True, empty=True)
         for segment in self._group:
             reader = _BatchReader(segment)
-            for position, header in segment.walk(0):
-                kept = yield from self._keep(reader.read(position, header), header)
+            for position, header in segment.walk_batches(0):
+                kept = yield from self._clean_batch(reader.read(position, header), header)
                 if kept is not None:
-                    self._add(kept)
+                    self._append_batch(kept)
                 if self._size - self._synced >= _SYNC_BYTES:
                     yield Syncs()
                     self._sync()
@@ -135,15 +137,15 @@ class Cleaner:
         # The new segment takes the age of the old ones: without timestamps, retention goes by the last write.
         self._store.files.set_modified_ms(self._fd, max(segment.modified_ms() for segment in self._group))
 
-    def _keep(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
+    def _clean_batch(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
         """The batch to write: unchanged, with fewer records or with none; None drops the batch."""
         kept: bytes | None = batch
         if header.is_control:
-            kept = yield from self._keep_marker(batch, header)
+            kept = yield from self._clean_control_batch(batch, header)
         else:
-            self._transactions.note(header)
+            self._transactions.on_data_batch(header)
             if header.count and self._transactions.is_aborted(header):
-                kept = emptied(header)
+                kept = build_empty_batch(header)
             elif header.count and header.base_offset < self._latest.end:
                 # A batch behind the map stays as it is: its tombstones must not expire before they have had effect.
                 kept = (yield from self._drop_outdated(batch, header)) or batch
@@ -151,41 +153,41 @@ class Cleaner:
                 kept = None
         if kept is None and header.next_offset == self._stop:
             # Only the round's last batch may tell a reader or a new replica where the log ends (KAFKA-17076).
-            kept = emptied(header)
+            kept = build_empty_batch(header)
         self._changed |= kept != batch
         return kept
 
     def _drop_outdated(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
         """None if the batch stays as it is. The marks alone often decide, and then nothing is decompressed."""
         log, latest = self._log, self._latest
-        if header.count > _count_readable(log, header):
+        if header.count > _readable_record_count(log, header):
             return None
-        marks = latest.read_marks(header)
+        marks = latest.read_keep_flags(header)
         if marks is not None and 1 not in marks:
-            return emptied(header)
+            return build_empty_batch(header)
         if marks is None or latest.may_have_tombstones(header):
-            thin = partial(thinned, latest, marks, self._has_expired(header), self._horizon)
-            return (yield from _decoded(log, batch, header, thin))
+            thin = partial(drop_outdated_records, latest, marks, self._is_past_delete_horizon(header), self._horizon)
+            return (yield from _apply_to_records(log, batch, header, thin))
         if 0 not in marks:
             return None
-        return (yield from _decoded(log, batch, header, partial(rebuilt, marks, None)))
+        return (yield from _apply_to_records(log, batch, header, partial(rebuild_batch, marks, None)))
 
-    def _keep_marker(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
+    def _clean_control_batch(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
         """The control batch to write; None drops it."""
         state = self._log.producers.get(header.producer_id)
         # Only its markers tell a new replica the epoch of a producer that has no batch in that epoch.
         fences = state is not None and not state.recent and state.epoch == header.producer_epoch
-        if not self._transactions.ends_any(header) and not fences and header.has_producer:
+        if not self._transactions.end_transaction_if_seen(header) and not fences and header.has_producer:
             if header.delete_horizon_ms is None:
-                dated = partial(rebuilt, b"\1" * min(header.count, 1), self._horizon)
-                return (yield from _decoded(self._log, batch, header, dated)) or batch
+                dated = partial(rebuild_batch, b"\1" * min(header.count, 1), self._horizon)
+                return (yield from _apply_to_records(self._log, batch, header, dated)) or batch
             is_last = header.next_offset == self._stop
-            if self._has_expired(header) and not is_last:
+            if self._is_past_delete_horizon(header) and not is_last:
                 self._last_dropped_marker = header.base_offset
                 return None
         return batch
 
-    def _has_expired(self, header: BatchHeader) -> bool:
+    def _is_past_delete_horizon(self, header: BatchHeader) -> bool:
         """Whether the batch's tombstones or marker may go. A replica that missed a tombstone would keep the key."""
         horizon = header.delete_horizon_ms
         return horizon is not None and self._now_ms > horizon and not self._log.replica_is_behind
@@ -200,9 +202,9 @@ class Cleaner:
         state = self._log.producers.get(header.producer_id)
         return state is not None and bool(state.recent) and state.batches[-1].last_offset == header.last_offset
 
-    def _add(self, batch: bytes) -> None:
+    def _append_batch(self, batch: bytes) -> None:
         header = read_header(batch)
-        self._builder.add(header.last_offset, self._size + self._waiting, header.size, header.max_timestamp)
+        self._builder.add_batch(header.last_offset, self._size + self._waiting, header.size, header.max_timestamp)
         self._last_offset = header.last_offset
         self._pieces.append(batch)
         self._waiting += len(batch)
@@ -219,7 +221,7 @@ class Cleaner:
         self._store.sync(self._fd, self._name + names.LOG + names.CLEANED)
         self._synced = self._size
 
-    def swap(self) -> None:
+    def swap_in_segment(self) -> None:
         """Put the result in place of the group, unless nothing changed."""
         if not self._changed:
             return
@@ -231,21 +233,21 @@ class Cleaner:
         for suffix, data in ((names.INDEX, self._builder.offsets), (names.TIME_INDEX, self._builder.times)):
             store.replace(self._name + suffix + names.SWAP, bytes(data), durable=True)
         store.rename(self._name + names.LOG + names.CLEANED, self._name + names.LOG + names.SWAP)
-        store.sync_names()
+        store.sync_directory()
         try:
             finish_swap(store, self._group[0].base, self._last_offset)
         except StorageError as error:
             # The swap is decided but not finished: the files no longer match the memory. The next start finishes it.
-            log.durability.fail(error)
+            log.durability.fence_log(error)
             raise
         new = Segment(store, self._group[0].base, size=self._size)
-        new.take_index(self._builder)
+        new.adopt_index_state(self._builder)
         # ``finish_swap`` removes old segments only up to the last offset kept. Later ones have no record left.
         log.segment_files.replace(self._group, new)
         log.watermark.forget_positions()
-        drop_merged(store, log.snapshots.offsets, log.segments)
+        drop_orphaned_snapshots(store, log.snapshots.offsets, log.segments)
 
-    def discard(self) -> None:
+    def discard_output(self) -> None:
         """Close and remove an unfinished output file."""
         if self._fd >= 0:
             self._store.files.close(self._fd)

@@ -13,7 +13,7 @@ from .store import Store
 
 def read(store: Store) -> int:
     """The offset; 0 without a sound file. Everything is then compacted once more, which does no harm."""
-    return store.decoded(names.CLEANER, checkpoints.decode_offset) or 0
+    return store.read_decoded(names.CLEANER, checkpoints.decode_offset) or 0
 
 
 def advance(store: Store, offset: int) -> None:
@@ -26,12 +26,12 @@ def reset_if_above(store: Store, offset: int) -> None:
 
     A checkpoint above the log's end may be left from an earlier release's reset, so no part of it is trusted.
     """
-    checkpoint = store.decoded(names.CLEANER, checkpoints.decode_offset)
+    checkpoint = store.read_decoded(names.CLEANER, checkpoints.decode_offset)
     if checkpoint == 0:
-        store.sync_names()  # an earlier process may have died before the last step below
+        store.sync_directory()  # an earlier process may have died before the last step below
     if checkpoint is None or checkpoint <= offset:
         return
-    if gaps.recorded(store) is not None:
-        gaps.allow(store, checkpoint, checkpoint)  # an older release has noted its gaps only in the checkpoint
+    if gaps.read_saved_end(store) is not None:
+        gaps.allow_below(store, checkpoint, checkpoint)  # an older release has noted its gaps only in the checkpoint
     store.replace(names.CLEANER, checkpoints.encode_offset(0), durable=True)
-    store.sync_names()
+    store.sync_directory()

@@ -57,7 +57,7 @@ class Files:
 
     def pwritev(self, fd: int, buffers: Sequence[Data], at: int) -> int:
         """Write the pieces at position ``at``; returns the bytes written, which may be fewer than asked."""
-        return host.write_pieces(fd, buffers, at)
+        return host.write_buffers(fd, buffers, at)
 
     def is_cached(self, fd: int, position: int, size: int) -> bool:
         """Whether these bytes are in the page cache; True where that cannot be told."""
@@ -66,7 +66,7 @@ class Files:
     def load(self, fd: int, position: int, size: int) -> None:
         """Bring these bytes into the page cache. An error is ignored here: it comes again when they are sent."""
         with contextlib.suppress(OSError):
-            host.load(fd, position, size)
+            host.load_into_page_cache(fd, position, size)
 
     def ftruncate(self, fd: int, size: int) -> None:
         """Cut the file to ``size`` bytes."""
@@ -74,48 +74,48 @@ class Files:
 
     def fdatasync(self, fd: int) -> None:
         """Wait until the file's bytes and its size are on the device. A failure is final."""
-        loop_guard.note_sync()
+        loop_guard.warn_if_sync_forbidden()
         host.sync_data(fd)
 
-    def begin_writing(self, fd: int) -> None:
+    def start_writeback(self, fd: int) -> None:
         """Let the kernel begin to write the file's bytes, so that a later ``fdatasync`` takes less time.
 
         This makes nothing durable and reports no error: ``fdatasync`` does.
         """
-        host.begin_writing(fd)
+        host.start_writeback(fd)
 
-    def can_sync_all(self, path: str) -> bool:
-        """Whether ``sync_all`` can be relied on for the file system of this directory."""
-        return host.can_sync_all(path)
+    def can_sync_file_system(self, path: str) -> bool:
+        """Whether ``sync_file_system`` can be relied on for the file system of this directory."""
+        return host.can_sync_file_system(path)
 
-    def sync_all(self, path: str) -> None:
+    def sync_file_system(self, path: str) -> None:
         """Wait until all files and names of the file system that has this directory are on the device.
 
-        An error may be that of any file. ``check_written`` tells it for each file.
+        An error may be that of any file. ``check_writeback_error`` tells it for each file.
         """
-        loop_guard.note_sync()
-        host.sync_all(path)
+        loop_guard.warn_if_sync_forbidden()
+        host.sync_file_system(path)
 
-    def check_written(self, fd: int) -> None:
+    def check_writeback_error(self, fd: int) -> None:
         """Raise the error with which the system could not write this file's bytes, if there was one since the file was
         opened or last synced."""
-        host.check_written(fd)
+        host.check_writeback_error(fd)
 
     def dirty_bytes(self) -> int:
         """How much the page cache has to write to devices, for all processes of the host."""
         return host.dirty_bytes()
 
-    def space(self, path: str) -> tuple[int, int]:
+    def free_and_total_bytes(self, path: str) -> tuple[int, int]:
         """The free bytes and the size of the file system that has this directory."""
         found = os.statvfs(path)
         return found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize
 
     def sync_dir(self, path: str) -> None:
         """Wait until the names in this directory are on the device."""
-        loop_guard.note_sync()
+        loop_guard.warn_if_sync_forbidden()
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            host.sync_names(fd)
+            host.sync_directory(fd)
         finally:
             os.close(fd)
 
@@ -170,7 +170,7 @@ class Files:
         """Make the directory and those above it; one that exists is fine."""
         os.makedirs(path, mode=0o755, exist_ok=True)
 
-    def exclude_others(self, path: str) -> None:
+    def remove_world_permissions(self, path: str) -> None:
         """Take all permissions from users who are neither the owner nor in the group."""
         mode = os.stat(path).st_mode
         if mode & 0o007:

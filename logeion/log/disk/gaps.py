@@ -10,34 +10,34 @@ from ..formats import checkpoints, names
 from .store import Store
 
 
-def recorded(store: Store) -> int | None:
+def read_saved_end(store: Store) -> int | None:
     """The offset in the file; None without a sound file. Raises ``StorageError``."""
-    return store.decoded(names.GAPS_END, checkpoints.decode_synced_end)
+    return store.read_decoded(names.GAPS_END, checkpoints.decode_synced_end)
 
 
-def end(store: Store, *, compact: bool) -> int:
+def gapless_from_offset(store: Store, *, compact: bool) -> int:
     """The offset from which on the log has no gap. An older release, or Kafka, has not written it down."""
-    known = recorded(store)
+    known = read_saved_end(store)
     if known is None:
         signs = (store.files.exists(store.path(name)) for name in (names.CLEANER, names.GAPS_END))
         return LONG_MAX if compact or any(signs) else 0
-    return max(known, store.decoded(names.CLEANER, checkpoints.decode_offset) or 0)
+    return max(known, store.read_decoded(names.CLEANER, checkpoints.decode_offset) or 0)
 
 
-def allow(store: Store, below: int, log_end: int) -> None:
+def allow_below(store: Store, below: int, log_end: int) -> None:
     """Allow gaps below this offset. The first call allows those that the log may have already."""
-    known = recorded(store)
+    known = read_saved_end(store)
     if known is None or known < below:
-        _write(store, max(below, log_end) if known is None else below)
+        _write_gaps_end(store, max(below, log_end) if known is None else below)
 
 
-def lower(store: Store, log_end: int) -> None:
-    """After a truncation: a gap among the next records is a loss again, unless ``allow`` is called."""
-    if (recorded(store) or 0) > log_end:
-        store.sync_names()  # no power cut may bring the removed segments back, with their gaps
-        _write(store, log_end)
+def lower_gaps_end(store: Store, log_end: int) -> None:
+    """After a truncation: a gap among the next records is a loss again, unless ``allow_below`` is called."""
+    if (read_saved_end(store) or 0) > log_end:
+        store.sync_directory()  # no power cut may bring the removed segments back, with their gaps
+        _write_gaps_end(store, log_end)
 
 
-def _write(store: Store, offset: int) -> None:
+def _write_gaps_end(store: Store, offset: int) -> None:
     store.replace(names.GAPS_END, checkpoints.encode_synced_end(offset), durable=True)
-    store.sync_names()
+    store.sync_directory()

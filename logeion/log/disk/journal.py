@@ -28,7 +28,7 @@ from logeion.wire.native import mypyc_attr
 
 from ..formats import names
 from .files import Files
-from .store import Store, failed
+from .store import Store, wrap_os_error
 
 MARK_BYTES: Final = 8
 _FIELDS: Final = struct.Struct(">IIqq")
@@ -71,14 +71,14 @@ def encode(mark: bytes, entry: Entry) -> bytes:
 
 
 def decode(data: bytes) -> Entry | None:
-    """The entry from the bytes that ``places`` has named; None if it is torn or damaged."""
+    """The entry from the bytes that ``locate_entries`` has named; None if it is torn or damaged."""
     if len(data) < HEADER_BYTES or _crc32c(data[_CRC_END:]) != int.from_bytes(data[MARK_BYTES:_CRC_END]):
         return None
     link, _, position, end = _FIELDS.unpack_from(data, _CRC_END)
     return Entry(link, position, end, data[HEADER_BYTES:])
 
 
-def places(mark: bytes, data: bytes) -> Iterator[tuple[int, int, int]]:
+def locate_entries(mark: bytes, data: bytes) -> Iterator[tuple[int, int, int]]:
     """Link, position and size of all that looks like an entry in this part of a journal."""
     # The search for one byte skips the zeros at the end much faster than the search for the whole mark.
     end = data.rfind(max(mark)) + MARK_BYTES
@@ -89,7 +89,7 @@ def places(mark: bytes, data: bytes) -> Iterator[tuple[int, int, int]]:
         at = data.find(mark, at + MARK_BYTES, end)
 
 
-def size_for(free: int, limit: int) -> int:
+def capacity_for_free_space(free: int, limit: int) -> int:
     """At which size a new journal is full on a disk with ``free`` bytes left; 0 if the disk has no room for one.
 
     ``limit`` is for two journals together: the previous one may still have records that no segment has.
@@ -98,7 +98,7 @@ def size_for(free: int, limit: int) -> int:
 
 
 class Journal:
-    """The writer's side of one file. The first ``link`` creates the file, and the last ``left`` closes it."""
+    """The writer's side of one file. The first ``create_link`` creates the file, and the last ``release_link`` closes it."""
 
     def __init__(self, files: Files, mark: bytes) -> None:
         self.mark: bytes = mark
@@ -114,7 +114,7 @@ class Journal:
         # Whether a sync may be using the descriptor.
         self._syncing = False
 
-    def link(self, store: Store, segment: int) -> names.Link:
+    def create_link(self, store: Store, segment: int) -> names.Link:
         """Give this log a link for its segment. The link is durable with the directory's next sync.
 
         Raises ``StorageError``, for example if the directory lies on another file system.
@@ -127,20 +127,20 @@ class Journal:
             else:
                 self._files.link(next(iter(self._paths.values())), path)
         except OSError as error:
-            raise failed(error, "make", path) from error
+            raise wrap_os_error(error, "make", path) from error
         store.names_dirty = True
         self._paths[link.number] = path
         self._links += 1
         return link
 
-    def left(self, link: names.Link) -> None:
+    def release_link(self, link: names.Link) -> None:
         """This link gets no further entries."""
         del self._paths[link.number]
         self.closed = not self._paths
-        self._close_unused()
+        self._close_if_unused()
 
     def write(self, entries: list[Entry]) -> None:
-        """Append the entries. ``sync`` and ``synced`` must follow, unless this raises ``OSError``."""
+        """Append the entries. ``sync`` and ``on_sync_finished`` must follow, unless this raises ``OSError``."""
         pieces = [b"".join([encode(self.mark, entry) for entry in entries])]
         end = self.end + len(pieces[0])
         size = max(self._size, end + -end % STEP_BYTES)
@@ -153,11 +153,11 @@ class Journal:
         """Wait for the device; may run in a thread. Raises ``OSError``: the journal must not be written again then."""
         self._files.fdatasync(self._fd)
 
-    def synced(self) -> None:
+    def on_sync_finished(self) -> None:
         """``sync`` has returned, or raised."""
         self._syncing = False
-        self._close_unused()
+        self._close_if_unused()
 
-    def _close_unused(self) -> None:
+    def _close_if_unused(self) -> None:
         if self.closed and not self._syncing:
             self._files.close(self._fd)

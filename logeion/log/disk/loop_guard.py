@@ -21,24 +21,24 @@ WARNING = "a sync has blocked the event loop"
 RACE_WARNING = "a log was used beside its disk job"
 _PLEASE_REPORT = "please report this: see 'Report a bug' in CONTRIBUTING.md"
 
-# The threads that must not sync, and those that are within ``exempt``.
+# The threads that must not sync, and those that are within ``call_with_sync_allowed``.
 _watched: set[int] = set()
 _exempt: list[int] = []
 
 
-def watch() -> None:
+def forbid_sync_in_thread() -> None:
     """The calling thread must not sync from now on."""
     _watched.add(get_ident())
 
 
-def note_sync() -> None:
+def warn_if_sync_forbidden() -> None:
     """The calling thread is about to sync. Only the first such sync is reported."""
     if get_ident() in _watched and not is_exempt():
         _watched.discard(get_ident())
-        log.warning("%s in %s; no data is at risk, but %s", WARNING, _name_callers(), _PLEASE_REPORT)
+        log.warning("%s in %s; no data is at risk, but %s", WARNING, _format_call_stack(), _PLEASE_REPORT)
 
 
-def exempt(call: Callable[[], T]) -> T:
+def call_with_sync_allowed(call: Callable[[], T]) -> T:
     """The result of a call that may sync in the loop. The design page must list each caller, with its reason."""
     thread = get_ident()
     _exempt.append(thread)
@@ -49,14 +49,14 @@ def exempt(call: Callable[[], T]) -> T:
 
 
 def is_exempt() -> bool:
-    """Whether the calling thread is within ``exempt``."""
+    """Whether the calling thread is within ``call_with_sync_allowed``."""
     return get_ident() in _exempt
 
 
 def report_race(directory: str) -> None:
     """The caller uses this log, although a disk job has it. Tests replace this function by one that raises."""
-    log.warning("%s: %s in %s; %s", RACE_WARNING, directory, _name_callers(), _PLEASE_REPORT)
+    log.warning("%s: %s in %s; %s", RACE_WARNING, directory, _format_call_stack(), _PLEASE_REPORT)
 
 
-def _name_callers() -> str:
+def _format_call_stack() -> str:
     return " > ".join(frame.name for frame in traceback.extract_stack(limit=17)[:-1])

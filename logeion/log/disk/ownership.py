@@ -14,21 +14,21 @@ NO_THREAD: Final = -1
 
 
 class Ownership:
-    """From ``lend`` to ``take_back``, only the work in ``run`` passes ``check``.
+    """From ``lend_to_disk_job`` to ``reclaim_from_disk_job``, only the work in ``run_as_owner`` passes ``check_current_thread``.
 
     That needs no real race, so it also holds in the simulator, which has one thread.
     """
 
     def __init__(self, directory: str) -> None:
         self._directory = directory
-        # The code for each batch saves the call of ``check`` while this is 0.
+        # The code for each batch saves the call of ``check_current_thread`` while this is 0.
         self.thread: int = ANY_THREAD
 
-    def lend(self) -> None:
+    def lend_to_disk_job(self) -> None:
         """A disk job begins."""
         self.thread = NO_THREAD
 
-    def run(self, work: Callable[[], object]) -> object:
+    def run_as_owner(self, work: Callable[[], object]) -> object:
         """Do the job's work in the calling thread."""
         self.thread = get_ident()
         try:
@@ -36,11 +36,11 @@ class Ownership:
         finally:
             self.thread = NO_THREAD
 
-    def take_back(self) -> None:
+    def reclaim_from_disk_job(self) -> None:
         """The disk job has ended."""
         self.thread = ANY_THREAD
 
-    def check(self) -> None:
+    def check_current_thread(self) -> None:
         """The caller is about to change the log, or to search its segments."""
         if self.thread != ANY_THREAD and self.thread != get_ident():
             loop_guard.report_race(self._directory)

@@ -24,7 +24,7 @@ from . import journal
 from .files import Entry as Listed
 from .files import Files
 from .journal import ENTRY_BYTES, Entry
-from .store import DamageError, Store, failed
+from .store import DamageError, Store, wrap_os_error
 
 # The maximum number of journals that are remembered.
 # Most logs of a host have links to the last three journals of one of its workers.
@@ -55,11 +55,11 @@ class _Index:
         # The last entry before which none is missing. The writer may have gone on from there, with other logs.
         self._last = 0
 
-    def read_on(self, files: Files, fd: int, mark: bytes) -> None:
+    def scan_new_entries(self, files: Files, fd: int, mark: bytes) -> None:
         expected, size = self._last, files.size(fd)
         for at in range(self._last, size, PIECE_BYTES):
             data = read_or_zeros(files, fd, min(PIECE_BYTES + journal.HEADER_BYTES + ENTRY_BYTES, size - at), at)
-            for link, place, length in journal.places(mark, data):
+            for link, place, length in journal.locate_entries(mark, data):
                 if place >= PIECE_BYTES:
                     break
                 self.places[link][at + place] = length
@@ -86,7 +86,7 @@ class Journals:
         # Logs are opened in threads, too.
         self._lock = threading.Lock()
 
-    def entries(self, store: Store, link: names.Link) -> list[Entry | None]:
+    def read_entries(self, store: Store, link: names.Link) -> list[Entry | None]:
         """The entries of this link, oldest first; None for a torn or damaged one. Raises ``StorageError``."""
         files, fd = store.files, store.open_read(link.name)
         try:
@@ -94,21 +94,21 @@ class Journals:
                 index = self._indexes[link.mark] = self._indexes.pop(link.mark, _Index())
                 if len(self._indexes) > REMEMBERED:
                     del self._indexes[next(iter(self._indexes))]
-                index.read_on(files, fd, link.mark)
+                index.scan_new_entries(files, fd, link.mark)
                 places = sorted(index.places[link.number].items())
             return _read_entries(files, fd, places)
         except OSError as error:
-            raise failed(error, "read", store.path(link.name)) from error
+            raise wrap_os_error(error, "read", store.path(link.name)) from error
         finally:
             files.close(fd)
 
 
-def links_of(store: Store) -> list[names.Link]:
+def list_journal_links(store: Store) -> list[names.Link]:
     """The links to journals in this log's directory. Raises ``StorageError``."""
-    return links_among(store.list())
+    return parse_journal_links(store.list())
 
 
-def links_among(listed: list[Listed]) -> list[names.Link]:
+def parse_journal_links(listed: list[Listed]) -> list[names.Link]:
     """The links to journals among these entries of a directory."""
     return [link for entry in listed if (link := names.parse_link(entry.name))]
 
@@ -122,7 +122,7 @@ class Applied(NamedTuple):
     grown: bool
 
 
-def apply(
+def apply_journal_entries(
     store: Store,
     links: Sequence[names.Link],
     journals: Journals,
@@ -138,21 +138,21 @@ def apply(
     """
     before = {entry.name: entry.size for entry in listed or store.list()}
     sizes = dict(before)
-    bases = [part.base for part in map(names.parse, sizes) if part and part[1:] == (names.LOG, "")]
+    bases = [part.base for part in map(names.parse_segment_name, sizes) if part and part[1:] == (names.LOG, "")]
     # Only the last segment is safe from a compaction, which recovery may have to finish.
     sync = sync or any([link.segment] != bases[-1:] for link in links)
     end = 0
-    readable = [(link, journals.entries(store, link)) for link in links if link.segment in bases]
+    readable = [(link, journals.read_entries(store, link)) for link in links if link.segment in bases]
     # A segment has two links while its log changes journals. The older entries come first.
     for link, found in sorted(readable, key=lambda pair: next((entry.position for entry in pair[1] if entry), 0)):
         entries = [entry for entry in found if entry is not None]
         if len(entries) < len(found):
             store.warn(f"{store.path(link.name)} has torn or damaged entries")
         end = max([end, *(entry.end for entry in entries[-1:])])
-        name = names.stem(link.segment) + names.LOG
+        name = names.segment_stem(link.segment) + names.LOG
         fd = store.open_write(name)
         try:
-            for position, data in stretches(entries):
+            for position, data in merge_adjacent_entries(entries):
                 if whole and position > sizes[name]:
                     path = store.path(name)
                     raise DamageError(f"{path} lacks the bytes from {sizes[name]} to {position}", path)
@@ -164,34 +164,34 @@ def apply(
     return Applied(end, sync, sizes != before)
 
 
-def save_end(store: Store, applied: Applied) -> None:
+def save_synced_end(store: Store, applied: Applied) -> None:
     """Raise ``synced-end`` to the end of entries that are synced in their segments. Raises ``StorageError``."""
-    failure = store.decoded(names.FAILED, checkpoints.decode_failure)
+    failure = store.read_decoded(names.FAILED, checkpoints.decode_failure)
     if failure is not None and failure.synced_end < applied.end:
         # The process whose sync failed had not synced yet what the process before it had left in the journal.
         marker = msgspec.structs.replace(failure, synced_end=applied.end)
         store.replace(names.FAILED, checkpoints.encode_json(marker), durable=True)
-        store.sync_names()
-    if applied.end > (store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0):
+        store.sync_directory()
+    if applied.end > (store.read_decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0):
         store.replace(names.SYNCED_END, checkpoints.encode_synced_end(applied.end), durable=True)
-        store.sync_names()
+        store.sync_directory()
 
 
-def detach(store: Store) -> None:
+def detach_from_journals(store: Store) -> None:
     """Move all entries of a log at rest into its segments, and remove its links. Raises ``StorageError``."""
-    if links := links_of(store):
-        save_end(store, apply(store, links, Journals(), sync=True))
-        remove(store, links)
+    if links := list_journal_links(store):
+        save_synced_end(store, apply_journal_entries(store, links, Journals(), sync=True))
+        remove_journal_links(store, links)
 
 
-def remove(store: Store, links: Sequence[names.Link]) -> None:
+def remove_journal_links(store: Store, links: Sequence[names.Link]) -> None:
     """Remove these links for good. Raises ``StorageError``."""
     for link in links:
         store.unlink(link.name)
-    store.sync_names()
+    store.sync_directory()
 
 
-def stretches(entries: list[Entry]) -> list[tuple[int, bytearray]]:
+def merge_adjacent_entries(entries: list[Entry]) -> list[tuple[int, bytearray]]:
     """Position and bytes, with entries that follow each other joined.
 
     A stretch stays small, because on a full disk one write gets only a part of the reserve.

@@ -20,9 +20,9 @@ from logeion.wire.native import mypyc_attr
 
 from ..formats import index as indexes
 from ..formats.checkpoints import Indexed
-from ..formats.names import INDEX, LOG, SEGMENT_FILES, TIME_INDEX, stem
+from ..formats.names import INDEX, LOG, SEGMENT_FILES, TIME_INDEX, segment_stem
 from .files import Data
-from .store import DamageError, Store, failed
+from .store import DamageError, Store, wrap_os_error
 from .walk import Walk
 
 _pack_offset: Final[Callable[[int, int], bytes]] = indexes.OFFSET_ENTRY.pack
@@ -70,7 +70,7 @@ class Segment:
     def __init__(self, store: Store, base: int, *, size: int = 0, index_size: int = 0, time_size: int = 0) -> None:
         self.store: Store = store
         self.base: int = base
-        self.name: str = stem(base)
+        self.name: str = segment_stem(base)
         self.size: int = size
         self.index_count: int = index_size // indexes.OFFSET_ENTRY.size
         self.time_count: int = time_size // indexes.TIME_ENTRY.size
@@ -125,10 +125,10 @@ class Segment:
                 self.store.files.close(fd)
         self.index_fd = self.time_fd = -1
 
-    def reading(self, suffix: str = LOG) -> AbstractContextManager[int]:
+    def open_for_reading(self, suffix: str = LOG) -> AbstractContextManager[int]:
         """A descriptor for reading one of the files, opened if it is not open."""
         kept = self.fd if suffix == LOG else {INDEX: self.index_fd, TIME_INDEX: self.time_fd}.get(suffix, -1)
-        return nullcontext(kept) if kept >= 0 else self.store.reading(self.name + suffix)
+        return nullcontext(kept) if kept >= 0 else self.store.open_for_reading(self.name + suffix)
 
     # Appending -------------------------------------------------------------------------------------------------------
 
@@ -139,20 +139,20 @@ class Segment:
         the append succeeds and an index entry is missing: the index is sparse anyway.
         """
         if self.torn:
-            self._cut_back()
+            self._truncate_torn_write()
         try:
             written = self._write(self.fd, buffers, self.size)
         except OSError as error:
             self.torn = True
             try:
-                self._cut_back()
+                self._truncate_torn_write()
             except StorageError:
                 pass  # the next append tries again before it writes
-            raise failed(error, "append to", self.store.path(self.name + LOG)) from error
+            raise wrap_os_error(error, "append to", self.store.path(self.name + LOG)) from error
         self.size += written
         offsets: list[bytes] = []
         times: list[bytes] = []
-        newest, indexed_time = self.newest(), self.indexed_time
+        newest, indexed_time = self.max_timestamp_and_offset(), self.indexed_time
         for batch in batches:
             if batch.max_timestamp > newest[0]:
                 newest = (batch.max_timestamp, batch.last_offset)
@@ -166,11 +166,13 @@ class Segment:
         self._newest = newest
         # The time index comes first: a start trusts it for all batches before the last entry of the offset index.
         if times:
-            if not self._extend(self.time_fd, TIME_INDEX, times, self.time_count * indexes.TIME_ENTRY.size):
+            if not self._try_extend_index(self.time_fd, TIME_INDEX, times, self.time_count * indexes.TIME_ENTRY.size):
                 return
             self.time_count += len(times)
             self.indexed_time = indexed_time
-        if offsets and self._extend(self.index_fd, INDEX, offsets, self.index_count * indexes.OFFSET_ENTRY.size):
+        if offsets and self._try_extend_index(
+            self.index_fd, INDEX, offsets, self.index_count * indexes.OFFSET_ENTRY.size
+        ):
             self.index_count += len(offsets)
 
     def _write(self, fd: int, buffers: list[Data], at: int) -> int:
@@ -185,17 +187,17 @@ class Segment:
                 pass  # ``write_all`` meets the error again, and may find room
         return files.write_all(fd, buffers, at)
 
-    def _cut_back(self) -> None:
-        self.store.cut(self.fd, self.name + LOG, self.size)
+    def _truncate_torn_write(self) -> None:
+        self.store.truncate(self.fd, self.name + LOG, self.size)
         self.torn = False
 
-    def _extend(self, fd: int, suffix: str, entries: list[bytes], at: int) -> bool:
+    def _try_extend_index(self, fd: int, suffix: str, entries: list[bytes], at: int) -> bool:
         try:
             self._write(fd, [b"".join(entries)], at)
         except OSError:
             # A start would take the last of the written entries for the newest, also behind a later one.
             with suppress(StorageError):
-                self.store.cut(fd, self.name + suffix, at)
+                self.store.truncate(fd, self.name + suffix, at)
             return False
         return True
 
@@ -204,7 +206,7 @@ class Segment:
 
         Raises ``StorageError``: unlike the other entries this one must be there.
         """
-        timestamp, offset = self.newest()
+        timestamp, offset = self.max_timestamp_and_offset()
         if timestamp > self.indexed_time:
             entry = indexes.TIME_ENTRY.pack(timestamp, offset - self.base)
             self.store.write(self.time_fd, self.name + TIME_INDEX, [entry], self.time_count * indexes.TIME_ENTRY.size)
@@ -213,7 +215,7 @@ class Segment:
 
     # Reading -------------------------------------------------------------------------------------------------------
 
-    def newest(self) -> tuple[int, int]:
+    def max_timestamp_and_offset(self) -> tuple[int, int]:
         """The newest timestamp and the last offset of the batch that has it; (-1, base) when there is none.
 
         For a sealed segment this is the last entry of the time index, read at the first call.
@@ -222,7 +224,7 @@ class Segment:
             newest = (-1, self.base)
             if self.time_count:
                 size = indexes.TIME_ENTRY.size
-                with self.reading(TIME_INDEX) as fd:
+                with self.open_for_reading(TIME_INDEX) as fd:
                     data = self._pread(fd, TIME_INDEX, size, (self.time_count - 1) * size)
                 if len(data) == size:
                     timestamp, relative = indexes.TIME_ENTRY.unpack(data)
@@ -231,28 +233,28 @@ class Segment:
             self._newest = newest
         return self._newest
 
-    def note_newest(self, timestamp: int, offset: int) -> None:
+    def update_max_timestamp(self, timestamp: int, offset: int) -> None:
         """Update the newest timestamp with a batch that a walk found."""
-        if timestamp > self.newest()[0]:
+        if timestamp > self.max_timestamp_and_offset()[0]:
             self._newest = (timestamp, offset)
 
     def modified_ms(self) -> int:
         """When the log file was last written to; compaction gives its new segment the time of the old ones."""
-        with self.reading() as fd:
+        with self.open_for_reading() as fd:
             try:
                 return self.store.files.modified_ms(fd)
             except OSError as error:
-                raise failed(error, "look at", self.store.path(self.name + LOG)) from error
+                raise wrap_os_error(error, "look at", self.store.path(self.name + LOG)) from error
 
-    def youngest_ms(self) -> int:
+    def retention_timestamp_ms(self) -> int:
         """The time from which retention and compaction count: the newest timestamp, or the last write without one."""
-        newest = self.newest()[0]
+        newest = self.max_timestamp_and_offset()[0]
         return newest if newest >= 0 else self.modified_ms()
 
     def first_timestamp(self) -> int:
         """The newest timestamp of the first batch, from which a segment's age counts; -1 when it is empty."""
         if self._first_timestamp is None:
-            for _position, header in self.walk(0):
+            for _position, header in self.walk_batches(0):
                 self._first_timestamp = header.max_timestamp
                 break
         return -1 if self._first_timestamp is None else self._first_timestamp
@@ -261,8 +263,8 @@ class Segment:
         """Where to begin to look for ``offset``: the start of a batch at or before it, by the index; 0 without one."""
         if not self.index_count:
             return 0
-        with self.reading(INDEX) as fd:
-            found = indexes.floor(
+        with self.open_for_reading(INDEX) as fd:
+            found = indexes.floor_entry(
                 lambda size, at: self._pread(fd, INDEX, size, at),
                 indexes.OFFSET_ENTRY,
                 self.index_count,
@@ -270,33 +272,33 @@ class Segment:
             )
         return found[1] if found is not None and found[1] < self.size else 0
 
-    def walk(self, position: int, *, check_from: int | None = None) -> Iterator[tuple[int, BatchHeader]]:
+    def walk_batches(self, position: int, *, check_from: int | None = None) -> Iterator[tuple[int, BatchHeader]]:
         """The batches from ``position``, which is the start of one; raises ``StorageError`` where they are damaged."""
-        with self.reading() as fd:
+        with self.open_for_reading() as fd:
             walk = Walk(self.store.files, fd, position, self.size, next_offset=self.base, check_from=check_from)
             path = self.store.path(self.name + LOG)
             try:
                 yield from walk
             except OSError as error:
-                raise failed(error, "read", path) from error
+                raise wrap_os_error(error, "read", path) from error
             if walk.fault:
                 raise DamageError(f"{path} is damaged at byte {walk.position}: {walk.fault}", path)
 
-    def locate(self, offset: int) -> tuple[int, BatchHeader] | None:
+    def locate_batch(self, offset: int) -> tuple[int, BatchHeader] | None:
         """Position and header of the batch that holds ``offset``, or of the first one after it; None past the end."""
         start = 0
         try:
             start = self.floor_position(offset)
-            return self._first_reaching(start, offset)
+            return self._scan_to_offset(start, offset)
         except StorageError as error:
             if start == 0 and error.path.suffix == LOG:
                 raise
             # The index cannot be read or points to a wrong place: search the log file from its beginning.
             self.store.warn(str(error))
-            return self._first_reaching(0, offset)
+            return self._scan_to_offset(0, offset)
 
-    def _first_reaching(self, start: int, offset: int) -> tuple[int, BatchHeader] | None:
-        for position, header in self.walk(start):
+    def _scan_to_offset(self, start: int, offset: int) -> tuple[int, BatchHeader] | None:
+        for position, header in self.walk_batches(start):
             if position == start and start and header.base_offset > offset:
                 path = self.store.path(self.name + INDEX)
                 raise StorageError(f"{path} points past offset {offset}", path)
@@ -308,10 +310,10 @@ class Segment:
         """Bytes of the log file, or of an index; raises ``StorageError``."""
         if suffix == LOG and self.fd >= 0:
             return self._pread(self.fd, suffix, size, position)
-        with self.reading(suffix) as fd:
+        with self.open_for_reading(suffix) as fd:
             return self._pread(fd, suffix, size, position)
 
-    def marker(self, position: int, header: BatchHeader) -> Marker | None:
+    def read_marker_at(self, position: int, header: BatchHeader) -> Marker | None:
         """The marker in the control batch at this position, see ``read_marker``. Raises ``StorageError``."""
         data = self.read(position, header.size)
         try:
@@ -325,32 +327,40 @@ class Segment:
         try:
             return self.store.files.read_exactly(fd, size, at)
         except OSError as error:
-            raise failed(error, "read", self.store.path(self.name + suffix)) from error
+            raise wrap_os_error(error, "read", self.store.path(self.name + suffix)) from error
 
     # Indexes ---------------------------------------------------------------------------------------------------------
 
-    def indexed_below(self, offset: int) -> Indexed:
+    def summarize_indexes_below(self, offset: int) -> Indexed:
         """Describe the index entries from which a start can go on to ``offset``. Raises ``StorageError``."""
-        offsets, last = self._rank(INDEX, indexes.OFFSET_ENTRY, self.index_count, offset - 1 - self.base, 0)
-        times = self._rank(TIME_INDEX, indexes.TIME_ENTRY, self.time_count, last[0], 1)[0]
+        offsets, last = self._search_index(INDEX, indexes.OFFSET_ENTRY, self.index_count, offset - 1 - self.base, 0)
+        times = self._search_index(TIME_INDEX, indexes.TIME_ENTRY, self.time_count, last[0], 1)[0]
         known = self.indexed
         if known is None or not (0 <= known.offsets <= offsets and 0 <= known.times <= times):
             known = Indexed(self.base)
-        offsets_crc = _crc(self._entries(INDEX, indexes.OFFSET_ENTRY, known.offsets, offsets), known.offsets_crc)
-        times_crc = _crc(self._entries(TIME_INDEX, indexes.TIME_ENTRY, known.times, times), known.times_crc)
+        offsets_crc = _extend_crc(
+            self._read_index_entries(INDEX, indexes.OFFSET_ENTRY, known.offsets, offsets), known.offsets_crc
+        )
+        times_crc = _extend_crc(
+            self._read_index_entries(TIME_INDEX, indexes.TIME_ENTRY, known.times, times), known.times_crc
+        )
         self.indexed = Indexed(self.base, offsets, offsets_crc, times, times_crc)
         return self.indexed
 
-    def _rank(self, suffix: str, entry: Struct, count: int, key: int, field: int) -> tuple[int, tuple[int, int]]:
+    def _search_index(
+        self, suffix: str, entry: Struct, count: int, key: int, field: int
+    ) -> tuple[int, tuple[int, int]]:
         if not count:
             return 0, (-1, -1)
-        with self.reading(suffix) as fd:
-            return indexes.rank(lambda size, at: self._pread(fd, suffix, size, at), entry, count, key, field=field)
+        with self.open_for_reading(suffix) as fd:
+            return indexes.bisect_entries(
+                lambda size, at: self._pread(fd, suffix, size, at), entry, count, key, field=field
+            )
 
-    def _entries(self, suffix: str, entry: Struct, first: int, end: int) -> bytes:
+    def _read_index_entries(self, suffix: str, entry: Struct, first: int, end: int) -> bytes:
         return self.read(first * entry.size, (end - first) * entry.size, suffix) if first < end else b""
 
-    def _resume(self, builder: indexes.IndexBuilder, below: int) -> int:
+    def _resume_index_builder(self, builder: indexes.IndexBuilder, below: int) -> int:
         """Give the builder the entries that ``indexed`` describes. Returns the position of their last batch.
 
         Returns 0, and gives no entry, unless the indexes have exactly those entries and the batch lies ``below``.
@@ -359,17 +369,17 @@ class Segment:
         if known is None or not (0 < known.offsets <= self.index_count and 0 <= known.times <= self.time_count):
             return 0
         try:
-            offsets = self._entries(INDEX, indexes.OFFSET_ENTRY, 0, known.offsets)
-            times = self._entries(TIME_INDEX, indexes.TIME_ENTRY, 0, known.times)
-            if (_crc(offsets, 0), _crc(times, 0)) != (known.offsets_crc, known.times_crc):
+            offsets = self._read_index_entries(INDEX, indexes.OFFSET_ENTRY, 0, known.offsets)
+            times = self._read_index_entries(TIME_INDEX, indexes.TIME_ENTRY, 0, known.times)
+            if (_extend_crc(offsets, 0), _extend_crc(times, 0)) != (known.offsets_crc, known.times_crc):
                 return 0
             relative, position = indexes.OFFSET_ENTRY.unpack(offsets[-indexes.OFFSET_ENTRY.size :])
-            found = next(self.walk(position), None)
+            found = next(self.walk_batches(position), None)
         except StorageError:
             return 0  # a walk from the beginning needs no index, and reports damage of the log
         if found is None or not found[1].last_offset == self.base + relative < below:
             return 0
-        builder.resume(offsets, times)
+        builder.resume_from_entries(offsets, times)
         return found[0]
 
     def rebuild_indexes(
@@ -387,8 +397,8 @@ class Segment:
         are if ``is_damage`` holds for the walk.
         """
         builder = indexes.IndexBuilder(self.base, interval)
-        begin = 0 if check_from is None else self._resume(builder, check_from)
-        with self.reading() as fd:
+        begin = 0 if check_from is None else self._resume_index_builder(builder, check_from)
+        with self.open_for_reading() as fd:
             # An index holds offsets as 32 bits, relative to the base.
             walk = Walk(
                 self.store.files,
@@ -403,9 +413,9 @@ class Segment:
                 for position, header in walk:
                     if on_batch is not None:
                         on_batch(header)
-                    builder.add(header.last_offset, position, header.size, header.max_timestamp)
+                    builder.add_batch(header.last_offset, position, header.size, header.max_timestamp)
             except OSError as error:
-                raise failed(error, "read", self.store.path(self.name + LOG)) from error
+                raise wrap_os_error(error, "read", self.store.path(self.name + LOG)) from error
         if is_damage is not None and is_damage(walk):
             return walk  # no crash explains this, and a repair needs the old index to find the batches behind it
         builder.finish()
@@ -413,12 +423,12 @@ class Segment:
         self.close()
         self.store.replace(self.name + TIME_INDEX, bytes(builder.times), durable=True)
         self.store.replace(self.name + INDEX, bytes(builder.offsets), durable=True)
-        self.take_index(builder)
+        self.adopt_index_state(builder)
         if was_open:
             self.open_for_append()
         return walk
 
-    def take_index(self, builder: indexes.IndexBuilder) -> None:
+    def adopt_index_state(self, builder: indexes.IndexBuilder) -> None:
         """Take over the state of the builder from which the index files were written."""
         self.index_count = len(builder.offsets) // indexes.OFFSET_ENTRY.size
         self.time_count = len(builder.times) // indexes.TIME_ENTRY.size
@@ -426,28 +436,30 @@ class Segment:
         self.indexed_time = builder.indexed_time
         self.indexed = None
 
-    def cut(self, position: int, last_offset: int) -> None:
+    def truncate(self, position: int, last_offset: int) -> None:
         """Cut the open segment in place to its first ``position`` bytes, whose last offset is ``last_offset``."""
-        self.store.cut(self.fd, self.name + LOG, position)
+        self.store.truncate(self.fd, self.name + LOG, position)
         self.size = position
         self.torn = False
-        self.index_count = self._cut_index(
+        self.index_count = self._truncate_index(
             self.index_fd, INDEX, indexes.OFFSET_ENTRY, self.index_count, position - 1, 1
         )
         relative = last_offset - self.base
-        self.time_count = self._cut_index(self.time_fd, TIME_INDEX, indexes.TIME_ENTRY, self.time_count, relative, 1)
+        self.time_count = self._truncate_index(
+            self.time_fd, TIME_INDEX, indexes.TIME_ENTRY, self.time_count, relative, 1
+        )
         self._newest, self.indexed_time = None, -1
         if self.indexed is not None and self.indexed.offsets > self.index_count:
             self.indexed = None
         if not position:
             self._first_timestamp = None
 
-    def _cut_index(self, fd: int, suffix: str, entry: Struct, count: int, key: int, field: int) -> int:
-        kept = self._rank(suffix, entry, count, key, field)[0]
-        self.store.cut(fd, self.name + suffix, kept * entry.size)
+    def _truncate_index(self, fd: int, suffix: str, entry: Struct, count: int, key: int, field: int) -> int:
+        kept = self._search_index(suffix, entry, count, key, field)[0]
+        self.store.truncate(fd, self.name + suffix, kept * entry.size)
         return kept
 
 
-def _crc(data: bytes, before: int) -> int:
+def _extend_crc(data: bytes, before: int) -> int:
     """The CRC-32C of earlier bytes with the CRC ``before``, followed by these."""
     return int(fastcrc.crc32.iscsi(data, before & 0xFFFFFFFF))

@@ -46,8 +46,8 @@ class Segments:
         self.size: int = sum(segment.size for segment in found.values())
         self.generation: int = 0
         sealed: Iterable[Segment] = list(found.values())[:-1]
-        self.unsynced: list[Segment] = [segment for segment in sealed if self.end_of(segment) > synced]
-        # Files put aside, and when to remove them; None until the next ``purge`` sets the time.
+        self.unsynced: list[Segment] = [segment for segment in sealed if self.end_offset_of(segment) > synced]
+        # Files put aside, and when to remove them; None until the next ``purge_deleted_files`` sets the time.
         self._aside: list[tuple[int | None, str]] = []
         self._half_made: Segment | None = None
 
@@ -56,21 +56,21 @@ class Segments:
         """The first offset that can be read from the segments."""
         return self.start if self.floor < self.start else self.floor
 
-    def end_of(self, segment: Segment) -> int:
+    def end_offset_of(self, segment: Segment) -> int:
         """The offset at which the next segment begins; the log's end for the last one."""
         number = self.by_base.bisect_right(segment.base)
         return int(self.by_base.peekitem(number)[0]) if number < len(self.by_base) else self.end
 
     def position_of(self, offset: int) -> tuple[int, int]:
         """See ``Log.position_of``."""
-        self.ownership.check()
+        self.ownership.check_current_thread()
         if offset == self.end:
             return self.active.base, self.active.size
         if not self.local_start <= offset < self.end:
             raise OffsetOutOfRangeError(f"offset {offset} is not in {self.local_start}..{self.end}")
         for number in range(self.by_base.bisect_right(offset) - 1, len(self.by_base)):
             segment = self.by_base.peekitem(number)[1]
-            found = segment.locate(offset)
+            found = segment.locate_batch(offset)
             if found is not None:
                 return segment.base, found[0]
         return self.active.base, self.active.size
@@ -80,7 +80,7 @@ class Segments:
     def append(self, buffers: list[Data], batches: list[Placed], index_interval: int) -> int:
         """Append to the active segment; returns the bytes written. Raises ``StorageError``; all is then as before."""
         if self._half_made is not None:
-            self._remove_half_made()
+            self._remove_partial_segment()
         before = self.active.size
         self.active.append(buffers, batches, index_interval)
         written = self.active.size - before
@@ -88,27 +88,27 @@ class Segments:
         self.end = batches[-1].last_offset + 1
         return written
 
-    def begin(self, base: int) -> None:
+    def start_next_segment(self, base: int) -> None:
         """Begin a new active segment after the old one is sealed. Raises ``StorageError``; all is then as before."""
         old, new = self.active, Segment(self.store, base)
         try:
             new.open_for_append(create=True)
         except StorageError:
             self._half_made = new
-            self._remove_half_made()
+            self._remove_partial_segment()
             raise
         self.by_base[base] = self.active = new
         # The old segment's log file stays open until it is synced, so that none of its write errors is missed.
         old.close_indexes()
         self.unsynced.append(old)
 
-    def begin_anew(self, base: int) -> None:
+    def start_first_segment(self, base: int) -> None:
         """Begin the first segment of a log that has none left. Raises ``StorageError``."""
         segment = Segment(self.store, base)
         segment.open_for_append(create=True)
         self.by_base[base] = self.active = segment
 
-    def _remove_half_made(self) -> None:
+    def _remove_partial_segment(self) -> None:
         """Remove the files of a segment that could not be created completely, before the old segment grows further.
 
         Otherwise a start could take the empty segment for the active one, at an offset that the old segment also has.
@@ -121,17 +121,17 @@ class Segments:
 
     # Syncing
 
-    def outdate(self) -> None:
+    def bump_generation(self) -> None:
         """Let no sync and no compaction that is under way count."""
         self.generation += 1
 
-    def note_synced(self, sealed: int) -> None:
+    def on_sealed_synced(self, sealed: int) -> None:
         """The first ``sealed`` segments of ``unsynced`` are on the device."""
         for segment in self.unsynced[:sealed]:
             segment.close()
         del self.unsynced[:sealed]
 
-    def note_written(self, segment: Segment) -> None:
+    def mark_unsynced(self, segment: Segment) -> None:
         """A sealed segment has been written again and needs a sync."""
         if segment not in self.unsynced:
             self.unsynced.append(segment)
@@ -139,37 +139,37 @@ class Segments:
 
     # Shrinking
 
-    def set_range(self, start: int, end: int) -> None:
+    def set_offset_range(self, start: int, end: int) -> None:
         """Let the log have these offsets. The caller sees to the files."""
         self.start, self.end = start, end
 
     def drop_first(self) -> Segment:
         """Put the oldest segment aside; returns it."""
-        return self._drop(0)
+        return self._drop_segment(0)
 
     def drop_last(self) -> Segment:
         """Put the newest segment aside; the one before it becomes active, but is not opened. Returns the old one."""
-        dropped = self._drop(-1)
+        dropped = self._drop_segment(-1)
         if self.by_base:
             self.active = self.by_base.peekitem(-1)[1]
             if self.active in self.unsynced:
                 self.unsynced.remove(self.active)
         return dropped
 
-    def _drop(self, at: int) -> Segment:
+    def _drop_segment(self, at: int) -> Segment:
         segment: Segment = self.by_base.popitem(at)[1]
         segment.close()
         self.size -= segment.size
         if segment in self.unsynced:
             self.unsynced.remove(segment)
-            self.outdate()
-        self._put_aside(segment)
+            self.bump_generation()
+        self._mark_files_deleted(segment)
         return segment
 
-    def cut(self, position: int, last_offset: int) -> None:
+    def truncate_active(self, position: int, last_offset: int) -> None:
         """Cut the active segment, which must be open, and its indexes to ``position`` bytes."""
         self.size -= self.active.size - position
-        self.active.cut(position, last_offset)
+        self.active.truncate(position, last_offset)
 
     def replace(self, group: Sequence[Segment], new: Segment) -> None:
         """Let ``new`` stand for a group of neighbours whose files it has replaced."""
@@ -180,28 +180,28 @@ class Segments:
         self.by_base[new.base] = new
         self.size += new.size
         for segment in group[1:]:
-            self._put_aside(segment)
+            self._mark_files_deleted(segment)
 
     # Files put aside
 
-    def _put_aside(self, segment: Segment) -> None:
+    def _mark_files_deleted(self, segment: Segment) -> None:
         for suffix in names.SEGMENT_FILES:
-            if self.store.put_aside(segment.name + suffix, names.DELETED):
+            if self.store.rename_with_suffix(segment.name + suffix, names.DELETED):
                 self.remove_later(segment.name + suffix + names.DELETED)
         if segment.abort_count is not None:
             # A power cut must not bring records back without the entries that say they were aborted.
-            self.store.sync_names()
+            self.store.sync_directory()
             self.store.unlink(segment.name + names.TXN_INDEX)
 
     def remove_later(self, name: str) -> None:
-        """Remove this file ``file.delete.delay.ms`` after the next ``purge``: readers may have it open."""
+        """Remove this file ``file.delete.delay.ms`` after the next ``purge_deleted_files``: readers may have it open."""
         self._aside.append((None, name))
 
     def purge_is_due(self, now_ms: int) -> bool:
-        """Whether ``purge`` would remove a file, or set its time."""
+        """Whether ``purge_deleted_files`` would remove a file, or set its time."""
         return any(deadline is None or deadline <= now_ms for deadline, _ in self._aside)
 
-    def purge(self, now_ms: int, delay_ms: int) -> bool:
+    def purge_deleted_files(self, now_ms: int, delay_ms: int) -> bool:
         """Remove the files that were put aside long enough ago. Returns whether it has reached ``REMOVALS_MAX``."""
         waiting: list[tuple[int | None, str]] = []
         left = REMOVALS_MAX

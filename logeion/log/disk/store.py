@@ -12,7 +12,7 @@ from typing import TypeVar
 from logeion.wire.errors import MalformedError, StorageError
 
 from ..formats.checkpoints import LOST_MOUNT, RecoveryPoint
-from ..formats.names import METADATA, parse
+from ..formats.names import METADATA, parse_segment_name
 from .files import Data, Entry, Files
 
 FULL = frozenset((errno.ENOSPC, errno.EDQUOT))
@@ -28,7 +28,7 @@ class SyncNeededError(Exception):
     """The call would have to sync, which its caller has forbidden. Nothing has changed."""
 
 
-def is_full(error: StorageError) -> bool:
+def is_disk_full(error: StorageError) -> bool:
     """Whether a write failed only for lack of room: the disk is not broken, and an operator can make room."""
     cause = error.__cause__
     return isinstance(cause, OSError) and cause.errno in FULL
@@ -40,7 +40,7 @@ def is_out_of_files(error: StorageError) -> bool:
     return isinstance(cause, OSError) and cause.errno in (errno.EMFILE, errno.ENFILE)
 
 
-def failed(error: OSError, doing: str, path: str) -> StorageError:
+def wrap_os_error(error: OSError, doing: str, path: str) -> StorageError:
     """The typed error for a failed system call."""
     reason = error.strerror or str(error)
     hint = ""
@@ -89,7 +89,7 @@ class Store:
         """See ``Files.mount_id``."""
         return self.files.mount_id(self.directory)
 
-    def has_lost_cache(self, point: RecoveryPoint | None) -> bool:
+    def has_lost_page_cache(self, point: RecoveryPoint | None) -> bool:
         """Whether the host was rebooted, or the volume mounted again, since this point. True without a point."""
         if point is None or point.boot_id != self.files.boot_id() or point.mount_id == LOST_MOUNT:
             return True
@@ -102,13 +102,13 @@ class Store:
         try:
             return sorted(self.files.list(self.directory))
         except OSError as error:
-            raise failed(error, "list", self.directory) from error
+            raise wrap_os_error(error, "list", self.directory) from error
 
-    def sizes(self, kind: str) -> dict[int, int]:
+    def sizes_by_base_offset(self, kind: str) -> dict[int, int]:
         """The sizes of the segments' files of one kind, such as ``.log``, by ascending base offset."""
         found: dict[int, int] = {}
         for entry in self.list():
-            if (parts := parse(entry.name)) is not None and parts.kind == kind and not parts.state:
+            if (parts := parse_segment_name(entry.name)) is not None and parts.kind == kind and not parts.state:
                 found[parts.base] = entry.size
         return found
 
@@ -117,10 +117,10 @@ class Store:
         try:
             return self.files.open(self.path(name), os.O_RDONLY)
         except OSError as error:
-            raise failed(error, "open", self.path(name)) from error
+            raise wrap_os_error(error, "open", self.path(name)) from error
 
     @contextmanager
-    def reading(self, name: str) -> Iterator[int]:
+    def open_for_reading(self, name: str) -> Iterator[int]:
         """A descriptor for reading, until the ``with`` block ends or its generator is dropped.
 
         This must stay interpreted: a compiled generator that is dropped does not run its ``finally``.
@@ -137,7 +137,7 @@ class Store:
         try:
             fd = self.files.open(self.path(name), flags)
         except OSError as error:
-            raise failed(error, "open", self.path(name)) from error
+            raise wrap_os_error(error, "open", self.path(name)) from error
         if create:
             self.names_dirty = True
         return fd
@@ -151,9 +151,9 @@ class Store:
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise failed(error, "read", self.path(name)) from error
+            raise wrap_os_error(error, "read", self.path(name)) from error
 
-    def decoded(self, name: str, decode: Callable[[bytes], T], limit: int = 1 << 20) -> T | None:
+    def read_decoded(self, name: str, decode: Callable[[bytes], T], limit: int = 1 << 20) -> T | None:
         """What a small file says; None when there is none, or when it is malformed."""
         data = self.read(name, limit)
         try:
@@ -166,7 +166,7 @@ class Store:
         try:
             self.files.replace_file(self.path(name), data, durable=durable)
         except OSError as error:
-            raise failed(error, "write", self.path(name)) from error
+            raise wrap_os_error(error, "write", self.path(name)) from error
         self.names_dirty = True
 
     def rename(self, name: str, new_name: str) -> None:
@@ -174,17 +174,17 @@ class Store:
         try:
             self.files.rename(self.path(name), self.path(new_name))
         except OSError as error:
-            raise failed(error, "rename", self.path(name)) from error
+            raise wrap_os_error(error, "rename", self.path(name)) from error
         self.names_dirty = True
 
-    def put_aside(self, name: str, suffix: str) -> bool:
+    def rename_with_suffix(self, name: str, suffix: str) -> bool:
         """Rename by adding a suffix; False when there was no such file."""
         try:
             self.files.rename(self.path(name), self.path(name + suffix))
         except FileNotFoundError:
             return False
         except OSError as error:
-            raise failed(error, "rename", self.path(name)) from error
+            raise wrap_os_error(error, "rename", self.path(name)) from error
         self.names_dirty = True
         return True
 
@@ -193,10 +193,10 @@ class Store:
         try:
             self.files.link(self.path(name), self.path(new_name))
         except OSError as error:
-            raise failed(error, "link", self.path(name)) from error
+            raise wrap_os_error(error, "link", self.path(name)) from error
         self.names_dirty = True
 
-    def keep(self, names: Sequence[str], directory: str) -> None:
+    def hard_link_into(self, names: Sequence[str], directory: str) -> None:
         """Give these files second names in another directory. No byte is copied.
 
         If another file has such a name there, all go into its first free subdirectory ``2``, ``3`` and so on.
@@ -206,7 +206,7 @@ class Store:
             files = self.files
             kept = [name for name in (METADATA, *names) if files.exists(self.path(name))]
             places = chain([directory], (f"{directory}/{number}" for number in count(2)))
-            place = next(place for place in places if not any(self._is_taken(place, name) for name in kept))
+            place = next(place for place in places if not any(self._is_name_taken(place, name) for name in kept))
             files.mkdir(place)
             for name in kept:
                 if not files.exists(f"{place}/{name}"):
@@ -214,9 +214,9 @@ class Store:
             for changed in dict.fromkeys((place, directory, self.parent)):
                 files.sync_dir(changed)
         except OSError as error:
-            raise failed(error, "keep files in", directory) from error
+            raise wrap_os_error(error, "keep files in", directory) from error
 
-    def _is_taken(self, directory: str, name: str) -> bool:
+    def _is_name_taken(self, directory: str, name: str) -> bool:
         files, there = self.files, f"{directory}/{name}"
         return files.exists(there) and files.identity_at(there) != files.identity_at(self.path(name))
 
@@ -227,16 +227,16 @@ class Store:
         except FileNotFoundError:
             return
         except OSError as error:
-            raise failed(error, "remove", self.path(name)) from error
+            raise wrap_os_error(error, "remove", self.path(name)) from error
         self.names_dirty = True
 
-    def sync_names(self) -> None:
+    def sync_directory(self) -> None:
         """Sync the directory, so that files stay created, renamed and removed after a host crash."""
         for directory in (self.directory, self.parent) if self.is_new else (self.directory,):
             try:
                 self.files.sync_dir(directory)
             except OSError as error:
-                raise failed(error, "sync", directory) from error
+                raise wrap_os_error(error, "sync", directory) from error
         self.names_dirty = self.is_new = False
 
     def write(self, fd: int, name: str, buffers: Sequence[Data], at: int) -> int:
@@ -244,18 +244,18 @@ class Store:
         try:
             return self.files.write_all(fd, buffers, at)
         except OSError as error:
-            raise failed(error, "write", self.path(name)) from error
+            raise wrap_os_error(error, "write", self.path(name)) from error
 
-    def cut(self, fd: int, name: str, size: int) -> None:
+    def truncate(self, fd: int, name: str, size: int) -> None:
         """Shorten an open file."""
         try:
             self.files.ftruncate(fd, size)
         except OSError as error:
-            raise failed(error, "cut", self.path(name)) from error
+            raise wrap_os_error(error, "cut", self.path(name)) from error
 
     def sync(self, fd: int, name: str) -> None:
         """Sync an open file. If this fails for log data, the caller must fence the log."""
         try:
             self.files.fdatasync(fd)
         except OSError as error:
-            raise failed(error, "sync", self.path(name)) from error
+            raise wrap_os_error(error, "sync", self.path(name)) from error

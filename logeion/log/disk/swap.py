@@ -14,7 +14,7 @@ def finish_swap(store: Store, base: int, last: int | None = None) -> None:
 
     ``last`` is the new segment's last offset; a start, which does not know it, reads it from the file.
     """
-    name = names.stem(base)
+    name = names.segment_stem(base)
     swap = name + names.LOG + names.SWAP
     if last is None:
         last = _last_offset(store, base, swap)
@@ -24,16 +24,16 @@ def finish_swap(store: Store, base: int, last: int | None = None) -> None:
     for suffix in (names.INDEX, names.TIME_INDEX):
         if store.files.exists(store.path(name + suffix + names.SWAP)):
             store.rename(name + suffix + names.SWAP, name + suffix)
-    # An index of aborted transactions goes after its records, for the sake of readers: see ``LogView.aborted``.
+    # An index of aborted transactions goes after its records, for the sake of readers: see ``LogView.aborted_transactions``.
     store.unlink(name + names.TXN_INDEX)
-    remove_replaced(store, base, last)
+    remove_replaced_segments(store, base, last)
     store.unlink(swap)
 
 
-def remove_replaced(store: Store, base: int, last: int) -> None:
+def remove_replaced_segments(store: Store, base: int, last: int) -> None:
     """Remove the old segments that begin within this new one, for good. Raises ``StorageError``."""
     for entry in store.list():
-        parts = names.parse(entry.name)
+        parts = names.parse_segment_name(entry.name)
         if (
             parts is not None
             and not parts.state
@@ -41,7 +41,7 @@ def remove_replaced(store: Store, base: int, last: int) -> None:
             and parts.kind in names.ALL_SEGMENT_FILES
         ):
             store.unlink(entry.name)
-    store.sync_names()
+    store.sync_directory()
 
 
 def _last_offset(store: Store, base: int, swap: str) -> int:

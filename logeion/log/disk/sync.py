@@ -10,7 +10,7 @@ from logeion.wire.errors import StorageError
 
 from .files import Files
 from .segment import Segment
-from .store import failed
+from .store import wrap_os_error
 
 
 @dataclass
@@ -18,8 +18,8 @@ class SyncHandle:
     """Syncs what a log had written when the handle was made.
 
     ``run`` touches nothing of the log: it may run in a worker thread while the log appends, rolls or closes. Then the
-    log's own thread calls ``Log.note_synced(handle)``, or ``Log.note_sync_failed(error)`` with what ``run`` raised. If
-    several logs are synced together, ``begin`` comes before all their ``run``, or ``confirm`` takes its place.
+    log's own thread calls ``Log.on_synced(handle)``, or ``Log.on_sync_failed(error)`` with what ``run`` raised. If
+    several logs are synced together, ``start_writeback`` comes before all their ``run``, or ``check_writeback_errors`` takes its place.
     """
 
     end: int
@@ -34,7 +34,7 @@ class SyncHandle:
     _for_point: set[str] = field(default_factory=set)
     point_error: StorageError | None = None
 
-    def add(self, segment: Segment, suffixes: Sequence[str]) -> None:
+    def add_segment(self, segment: Segment, suffixes: Sequence[str]) -> None:
         """Include these files of the segment. Raises ``StorageError`` if a file cannot be opened."""
         kept = (segment.fd, segment.index_fd, segment.time_fd)
         for suffix, fd in zip(suffixes, kept, strict=False):
@@ -45,47 +45,47 @@ class SyncHandle:
         try:
             own = self._files.duplicate(fd) if fd >= 0 else self._files.open(path, os.O_RDONLY)
         except OSError as error:
-            raise failed(error, "open", path) from error
+            raise wrap_os_error(error, "open", path) from error
         self._descriptors.append((own, path))
 
-    def add_for_point(self, path: str) -> None:
+    def add_recovery_point_file(self, path: str) -> None:
         """``add_file`` for a file whose failed sync only sets ``point_error``."""
         self.add_file(path)
         self._for_point.add(path)
 
-    def begin(self) -> None:
+    def start_writeback(self) -> None:
         """Let the kernel begin to write, so that ``run`` takes less time."""
         for fd, _path in self._descriptors:
-            self._files.begin_writing(fd)
+            self._files.start_writeback(fd)
 
     def run(self) -> None:
         """Wait for the device. Raises ``StorageError``, which is final for the log."""
         try:
-            self._each(self._files.fdatasync)
+            self._for_each_descriptor(self._files.fdatasync)
             for directory in self.names:
                 try:
                     self._files.sync_dir(directory)
                 except OSError as error:
-                    raise failed(error, "sync", directory) from error
+                    raise wrap_os_error(error, "sync", directory) from error
         finally:
             self.discard()
 
-    def confirm(self) -> None:
+    def check_writeback_errors(self) -> None:
         """Take note that the whole file system was synced since the handle was made. Raises the ``StorageError`` that
         ``run`` would have raised.
 
         The caller then calls ``discard`` in the log's own thread: each system call of another thread stops the loop.
         """
-        self._each(self._files.check_written)
+        self._for_each_descriptor(self._files.check_writeback_error)
 
-    def _each(self, call: Callable[[int], None]) -> None:
+    def _for_each_descriptor(self, call: Callable[[int], None]) -> None:
         for fd, path in self._descriptors:
             try:
                 call(fd)
             except OSError as error:
                 if path not in self._for_point:
-                    raise failed(error, "sync", path) from error
-                self.point_error = failed(error, "sync", path)
+                    raise wrap_os_error(error, "sync", path) from error
+                self.point_error = wrap_os_error(error, "sync", path)
 
     def discard(self) -> None:
         """Close the descriptors without syncing."""

@@ -16,10 +16,10 @@ from .store import Store
 
 def read(store: Store) -> TierState | None:
     """What ``remote.log.state`` says; None if it is missing or damaged."""
-    return store.decoded(names.TIER, tier_state.decode, tier_state.LIMIT)
+    return store.read_decoded(names.TIER, tier_state.decode, tier_state.LIMIT)
 
 
-def starts(tier: TierState | None, state: checkpoints.State | None) -> tuple[int, int] | None:
+def log_start_and_floor(tier: TierState | None, state: checkpoints.State | None) -> tuple[int, int] | None:
     """The log start and the floor; None unless one of the two files says that the log is tiered."""
     if tier is None:
         return (state.log_start, state.floor) if state is not None and state.floor >= 0 else None
@@ -33,17 +33,17 @@ def finish_reset(store: Store, tier: TierState | None) -> TierState | None:
     if tier is None or not tier.resetting:
         return tier
     for entry in store.list():
-        if (parts := names.parse(entry.name)) is not None and parts.state != names.DELETED:
+        if (parts := names.parse_segment_name(entry.name)) is not None and parts.state != names.DELETED:
             store.unlink(entry.name)
-    old, epochs = store.decoded(names.STATE, checkpoints.State.decode), EpochCache(tier.epochs)
-    epoch, stem = max(old.epoch if old else -1, epochs.latest), names.stem(tier.floor)
+    old, epochs = store.read_decoded(names.STATE, checkpoints.State.decode), EpochCache(tier.epochs)
+    epoch, stem = max(old.epoch if old else -1, epochs.latest), names.segment_stem(tier.floor)
     store.replace(names.STATE, checkpoints.encode_state(epoch, tier.floor, tier.log_start, tier.floor), durable=True)
     store.replace(names.LOG_START, checkpoints.encode_offset(tier.log_start), durable=True)
     store.replace(names.EPOCHS, epochs.encode(), durable=True)
     for suffix in names.SEGMENT_FILES:
         store.replace(stem + suffix, b"", durable=False)
-    store.sync_names()
+    store.sync_directory()
     tier = replace(tier, resetting=False)
     store.replace(names.TIER, tier_state.encode(tier), durable=True)
-    store.sync_names()
+    store.sync_directory()
     return tier

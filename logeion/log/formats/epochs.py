@@ -15,7 +15,7 @@ from logeion.wire.errors import MalformedError
 UNKNOWN: Final = -1
 
 
-def extends(new: bytes, old: bytes) -> bool:
+def is_append_only_change(new: bytes, old: bytes) -> bool:
     """Whether the new text of the file has all entries of the old one, at the same positions. If only a part of such a
     text is written over the old one, the result is the old text, or ``EpochCache.decode`` refuses it."""
     head = old.find(b"\n", 2)
@@ -46,7 +46,7 @@ class EpochCache:
         self.entries.append((epoch, start))
         return True
 
-    def end_of(self, epoch: int, log_end: int) -> tuple[int, int]:
+    def end_offset_for(self, epoch: int, log_end: int) -> tuple[int, int]:
         """The largest epoch not above ``epoch`` and the offset after its last record; (-1, -1) when unknown."""
         if epoch == UNKNOWN or not self.entries:
             return UNKNOWN, UNKNOWN

@@ -22,7 +22,9 @@ _BLOCK: Final = 512
 ReadAt = Callable[[int, int], bytes]
 
 
-def rank(read: ReadAt, entry: struct.Struct, count: int, key: int, *, field: int = 0) -> tuple[int, tuple[int, int]]:
+def bisect_entries(
+    read: ReadAt, entry: struct.Struct, count: int, key: int, *, field: int = 0
+) -> tuple[int, tuple[int, int]]:
     """How many of ``count`` entries have a ``field`` not above ``key``, and the last of them ((-1, -1) if none).
 
     ``read(size, position)`` reads the file. An entry past the file's end counts as above every key, because a writer
@@ -53,9 +55,9 @@ def rank(read: ReadAt, entry: struct.Struct, count: int, key: int, *, field: int
     return low + first, (first_field, second_field)
 
 
-def floor(read: ReadAt, entry: struct.Struct, count: int, key: int, *, field: int = 0) -> tuple[int, int] | None:
+def floor_entry(read: ReadAt, entry: struct.Struct, count: int, key: int, *, field: int = 0) -> tuple[int, int] | None:
     """The last of ``count`` entries whose ``field`` is not above ``key``; None if the first one is above it."""
-    number, found = rank(read, entry, count, key, field=field)
+    number, found = bisect_entries(read, entry, count, key, field=field)
     return found if number else None
 
 
@@ -72,14 +74,14 @@ class IndexBuilder:
         self.since: int = 0
         self.first_timestamp: int | None = None
 
-    def resume(self, offsets: bytes, times: bytes) -> None:
+    def resume_from_entries(self, offsets: bytes, times: bytes) -> None:
         """Begin with these entries. The next batch to add is that of the last entry of ``offsets``."""
         self.offsets, self.times = bytearray(offsets), bytearray(times)
         if times:
             self.indexed_time, relative = TIME_ENTRY.unpack(times[-TIME_ENTRY.size :])
             self.newest = (self.indexed_time, self.base + relative)
 
-    def add(self, last_offset: int, position: int, size: int, max_timestamp: int) -> None:
+    def add_batch(self, last_offset: int, position: int, size: int, max_timestamp: int) -> None:
         """Add the next batch, which begins at ``position``."""
         if not position:
             self.first_timestamp = max_timestamp
@@ -87,15 +89,15 @@ class IndexBuilder:
             self.newest = (max_timestamp, last_offset)
         if self.since > self.interval:
             self.offsets += OFFSET_ENTRY.pack(last_offset - self.base, position)
-            self._add_time()
+            self._add_time_entry()
             self.since = 0
         self.since += size
 
     def finish(self) -> None:
         """Add the final time entry that each sealed segment has."""
-        self._add_time()
+        self._add_time_entry()
 
-    def _add_time(self) -> None:
+    def _add_time_entry(self) -> None:
         if self.newest[0] > self.indexed_time:
             self.times += TIME_ENTRY.pack(self.newest[0], self.newest[1] - self.base)
             self.indexed_time = self.newest[0]

@@ -89,7 +89,7 @@ class Link(NamedTuple):
 
     @property
     def name(self) -> str:
-        return f"{stem(self.segment)}{LOG}.{self.mark.hex()}-{self.number}.journal"
+        return f"{segment_stem(self.segment)}{LOG}.{self.mark.hex()}-{self.number}.journal"
 
 
 class SegmentName(NamedTuple):
@@ -100,12 +100,12 @@ class SegmentName(NamedTuple):
     state: str
 
 
-def stem(base: int) -> str:
+def segment_stem(base: int) -> str:
     """A segment's name without suffix."""
     return f"{base:020d}"
 
 
-def parse(name: str) -> SegmentName | None:
+def parse_segment_name(name: str) -> SegmentName | None:
     """The parts of a segment file's name; None for any other name, or if the offset is out of range."""
     match = _SEGMENT.fullmatch(name)
     if match is None or int(match[1]) > 2**63 - 1:
@@ -119,7 +119,7 @@ def parse_link(name: str) -> Link | None:
     return None if match is None else Link(int(match[1]), bytes.fromhex(match[2]), int(match[3]))
 
 
-def is_known(name: str) -> bool:
+def is_known_file(name: str) -> bool:
     """Whether a file that belongs to no segment is one that Logeion or Kafka writes."""
     return name in SINGLE or _METADATA_SNAPSHOT.fullmatch(name) is not None or parse_link(name) is not None
 

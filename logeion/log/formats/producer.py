@@ -35,7 +35,7 @@ class ProducerBatch(NamedTuple):
 class Producer:
     """One producer: its epoch, its last batches (oldest first) and when it last appended (milliseconds).
 
-    ``recent`` has the batches as ``with_batch`` packs them: an object for each would be a cache miss in each append. It
+    ``recent`` has the batches as ``append_recent_batch`` packs them: an object for each would be a cache miss in each append. It
     is empty after a marker that began the epoch. ``coordinator_epoch`` is that of the last marker,
     ``transaction_start`` the first offset of the open transaction; both are -1 if there is none. Never change a field.
     """
@@ -65,7 +65,7 @@ class Producer:
         return int32_at(self.recent, len(self.recent) - _BATCH_BYTES + 4) if self.recent else -1
 
 
-def with_batch(recent: bytes, first_sequence: int, first_offset: int, delta: int) -> bytes:
+def append_recent_batch(recent: bytes, first_sequence: int, first_offset: int, delta: int) -> bytes:
     """``Producer.recent`` with a further batch, whose last offset lies ``delta`` behind its first."""
     batch = _pack_batch(first_sequence, (first_sequence + delta) & MAX_SEQUENCE, first_offset, first_offset + delta)
     return (recent if len(recent) < REMEMBERED * _BATCH_BYTES else recent[_BATCH_BYTES:]) + batch

@@ -13,7 +13,7 @@ import fastcrc
 
 from logeion.wire.errors import MalformedError
 
-from .producer import BATCH, MAX_SEQUENCE, Producer, with_batch
+from .producer import BATCH, MAX_SEQUENCE, Producer, append_recent_batch
 
 _HEAD = struct.Struct(">hIi")
 _ENTRY = struct.Struct(">qhiqiqiq")
@@ -31,12 +31,12 @@ def encode(producers: dict[int, Producer]) -> bytes:
     Kafka keeps only the last batch of a producer. Logeion writes one entry for each remembered batch, oldest first.
     Kafka can read this too: of several entries for one producer it keeps the last.
     """
-    entries = _entries(producers.items())
+    entries = _encode_entries(producers.items())
     count = len(entries) // _ENTRY.size
     return _HEAD.pack(1, fastcrc.crc32.iscsi(count.to_bytes(4, "big") + entries), count) + entries
 
 
-def pieces(ids: list[int], states: list[Producer]) -> Iterator[tuple[int, bytes]]:
+def encode_in_chunks(ids: list[int], states: list[Producer]) -> Iterator[tuple[int, bytes]]:
     """``encode`` in short steps. Each gives a position in the file and the bytes there, which may be none."""
     steps = [slice(first, first + PIECE_PRODUCERS) for first in range(0, len(ids), PIECE_PRODUCERS)]
     count = 0
@@ -45,13 +45,13 @@ def pieces(ids: list[int], states: list[Producer]) -> Iterator[tuple[int, bytes]
         yield 0, b""
     position, crc = _HEAD.size, fastcrc.crc32.iscsi(count.to_bytes(4, "big"))
     for step in steps:
-        entries = _entries(zip(ids[step], states[step], strict=True))
+        entries = _encode_entries(zip(ids[step], states[step], strict=True))
         yield position, entries
         position, crc = position + len(entries), fastcrc.crc32.iscsi(entries, crc)
     yield 0, _HEAD.pack(1, crc, count)
 
 
-def _entries(producers: Iterable[tuple[int, Producer]]) -> bytes:
+def _encode_entries(producers: Iterable[tuple[int, Producer]]) -> bytes:
     entries = bytearray()
     for producer_id, state in producers:
         for _, last_sequence, first_offset, last_offset in BATCH.iter_unpack(state.recent or _NO_BATCH):
@@ -68,7 +68,7 @@ def _entries(producers: Iterable[tuple[int, Producer]]) -> bytes:
     return bytes(entries)
 
 
-def check(data: bytes) -> None:
+def check_integrity(data: bytes) -> None:
     """Raises ``MalformedError`` if length, version or CRC of a snapshot file are wrong."""
     if len(data) < _HEAD.size:
         raise MalformedError(f"a producer snapshot has at least {_HEAD.size} bytes, not {len(data)}")
@@ -80,21 +80,21 @@ def check(data: bytes) -> None:
 
 
 def looks_torn(data: bytes) -> bool:
-    """Whether a file that fails ``check`` is too short or partly zeros, as after a power cut."""
+    """Whether a file that fails ``check_integrity`` is too short or partly zeros, as after a power cut."""
     if len(data) < _HEAD.size or len(data) < _HEAD.size + _HEAD.unpack_from(data)[2] * _ENTRY.size:
         return True
     return not any(data[:_CRC_FROM]) or not data[-1] or bytes(_ENTRY.size) in data
 
 
 def decode(data: bytes) -> dict[int, Producer]:
-    """The states of a snapshot file. Raises like ``check``."""
-    check(data)
+    """The states of a snapshot file. Raises like ``check_integrity``."""
+    check_integrity(data)
     producers: dict[int, Producer] = {}
     for row in _ENTRY.iter_unpack(memoryview(data)[_HEAD.size :]):
         producer_id, epoch, last_sequence, last_offset, delta, timestamp, coordinator_epoch, start = row
         before = producers.pop(producer_id, None)
         earlier = before.recent if before is not None and before.epoch == epoch else b""
         first_sequence = (last_sequence - delta) & MAX_SEQUENCE
-        recent = with_batch(earlier, first_sequence, last_offset - delta, delta) if last_offset >= 0 else b""
+        recent = append_recent_batch(earlier, first_sequence, last_offset - delta, delta) if last_offset >= 0 else b""
         producers[producer_id] = Producer(epoch, recent, timestamp, coordinator_epoch, start)
     return producers

@@ -42,14 +42,14 @@ def decode(data: bytes) -> list[Ended]:
     return [Ended(*row[1:]) for row in ENTRY.iter_unpack(data[: len(data) - len(data) % ENTRY.size])]
 
 
-def ending_from(read: ReadAt, count: int, offset: int) -> Iterator[Ended]:
+def read_aborts_from(read: ReadAt, count: int, offset: int) -> Iterator[Ended]:
     """Those of ``count`` entries whose marker is at or above ``offset``, in order. The writer may shorten the file
     meanwhile."""
 
-    def reaches(block: int) -> bool:
+    def block_reaches_offset(block: int) -> bool:
         return all(abort.last_offset >= offset for abort in decode(read(ENTRY.size, block * ENTRY.size)))
 
     blocks = range(0, count, _BLOCK)
-    for block in blocks[bisect_left(blocks, True, lo=1, key=reaches) - 1 :]:
+    for block in blocks[bisect_left(blocks, True, lo=1, key=block_reaches_offset) - 1 :]:
         data = read(min(_BLOCK, count - block) * ENTRY.size, block * ENTRY.size)
         yield from (abort for abort in decode(data) if abort.last_offset >= offset)

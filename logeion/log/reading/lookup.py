@@ -11,9 +11,9 @@ from itertools import islice
 
 from logeion.wire.batch import BatchHeader, verify_crc
 from logeion.wire.errors import CorruptMessageError
-from logeion.wire.spans import pages
+from logeion.wire.spans import iter_record_pages
 
-from ..batches.bodies import UNREADABLE, check_count, with_body
+from ..batches.bodies import UNREADABLE, check_record_count, with_decompressed_body
 from ..disk.segment import Segment
 from ..disk.store import DamageError
 from ..formats import index as indexes
@@ -29,7 +29,7 @@ HEADERS = 64
 Found = tuple[int, int, int]
 
 
-def search(log: Log, timestamp: int) -> Steps[Found | None]:
+def find_offset_by_timestamp(log: Log, timestamp: int) -> Steps[Found | None]:
     """(offset, timestamp, leader epoch) of the first record not older than ``timestamp``; None if there is none.
 
     Only local records below the high watermark count. Special values: -1 the high watermark, -2 the log start, -3 the
@@ -42,53 +42,55 @@ def search(log: Log, timestamp: int) -> Steps[Found | None]:
         start = log.start_offset if timestamp == EARLIEST else log.local_start
         return start, -1, log.epochs.epoch_at(start)
     if timestamp == MAX_TIMESTAMP:
-        return (yield from _newest(log))
-    return None if timestamp < 0 else (yield from _first(log, timestamp))
+        return (yield from _find_max_timestamp(log))
+    return None if timestamp < 0 else (yield from _find_first_record_since(log, timestamp))
 
 
-def find_timestamp(log: Log, offset: int) -> int:
+def timestamp_at_offset(log: Log, offset: int) -> int:
     """The time of the first local batch of records from this offset on; -1 if none is near. Raises ``StorageError``.
 
     Only headers are read. So the result is the batch's newest timestamp.
     """
-    log.segment_files.ownership.check()
-    for batch in islice(_batches(log, 0, offset), HEADERS):
+    log.segment_files.ownership.check_current_thread()
+    for batch in islice(_batches_since(log, 0, offset), HEADERS):
         if batch is not None and not batch[2].is_control:
             return batch[2].max_timestamp
     return -1
 
 
-def _newest(log: Log) -> Steps[Found | None]:
+def _find_max_timestamp(log: Log) -> Steps[Found | None]:
     newest, offset = -1, 0
     for segment in list(log.segments.values()):
         if log.segments.get(segment.base) is not segment:
-            return (yield from _newest_by_headers(log))
+            return (yield from _scan_for_max_timestamp(log))
         if segment.base < log.high_watermark and segment.size:
-            newest, offset = max((newest, offset), (segment.newest()[0], segment.base))
+            newest, offset = max((newest, offset), (segment.max_timestamp_and_offset()[0], segment.base))
         yield None
     if newest < 0:
         return None
     # The newest record may lie above the high watermark or below the log start. Then the batches between are searched.
-    return (yield from _first(log, newest, offset)) or (yield from _newest_by_headers(log))
+    return (yield from _find_first_record_since(log, newest, offset)) or (yield from _scan_for_max_timestamp(log))
 
 
-def _newest_by_headers(log: Log) -> Steps[Found | None]:
+def _scan_for_max_timestamp(log: Log) -> Steps[Found | None]:
     newest, offset = -1, 0
-    for batch in _batches(log, 0, 0):
+    for batch in _batches_since(log, 0, 0):
         if batch is not None and batch[2].max_timestamp > newest:
             newest, offset = batch[2].max_timestamp, batch[2].base_offset
         yield None
-    return None if newest < 0 else (yield from _first(log, newest, offset))
+    return None if newest < 0 else (yield from _find_first_record_since(log, newest, offset))
 
 
-def _first(log: Log, timestamp: int, begin: int = 0) -> Steps[Found | None]:
+def _find_first_record_since(log: Log, timestamp: int, begin: int = 0) -> Steps[Found | None]:
     """The first committed record that is not older, in the batches from offset ``begin`` on."""
-    for batch in _batches(log, timestamp, begin):
+    for batch in _batches_since(log, timestamp, begin):
         if batch is not None:
             data, header = read_batch(*batch), batch[2]
             try:
-                check_count(header, log.config)
-                found = yield from with_body(data, header, log.config, partial(_in_body, log, header, timestamp))
+                check_record_count(header, log.config)
+                found = yield from with_decompressed_body(
+                    data, header, log.config, partial(_find_record_in_body, log, header, timestamp)
+                )
             except UNREADABLE:
                 # Batches are appended unread, so this is the producer's fault. A reader that starts at the batch's
                 # first offset misses no record that is new enough.
@@ -99,7 +101,7 @@ def _first(log: Log, timestamp: int, begin: int = 0) -> Steps[Found | None]:
     return None
 
 
-def _batches(log: Log, timestamp: int, offset: int) -> Iterator[tuple[Segment, int, BatchHeader] | None]:
+def _batches_since(log: Log, timestamp: int, offset: int) -> Iterator[tuple[Segment, int, BatchHeader] | None]:
     """The committed batches from ``offset`` on that have a record that is not older; None after other work.
 
     The log may change between two items, so no file stays open, and a segment that was replaced is found again.
@@ -107,8 +109,8 @@ def _batches(log: Log, timestamp: int, offset: int) -> Iterator[tuple[Segment, i
     end = log.high_watermark
     while (offset := max(offset, log.local_start)) < end:
         segment = log.segments.peekitem(max(log.segments.bisect_right(offset) - 1, 0))[1]
-        after = end if segment is log.active else log.segment_files.end_of(segment)
-        for position, header in _headers(segment, timestamp, offset):
+        after = end if segment is log.active_segment else log.segment_files.end_offset_of(segment)
+        for position, header in _candidate_headers(segment, timestamp, offset):
             if header.base_offset >= end:
                 return
             # A batch that compaction has emptied keeps its time, but holds no record to be found.
@@ -121,27 +123,27 @@ def _batches(log: Log, timestamp: int, offset: int) -> Iterator[tuple[Segment, i
             yield None
 
 
-def _headers(segment: Segment, timestamp: int, begin: int) -> Iterator[tuple[int, BatchHeader]]:
-    if segment.newest()[0] < timestamp:
+def _candidate_headers(segment: Segment, timestamp: int, begin: int) -> Iterator[tuple[int, BatchHeader]]:
+    if segment.max_timestamp_and_offset()[0] < timestamp:
         return
     if segment.time_count:
-        with segment.reading(TIME_INDEX) as fd:
+        with segment.open_for_reading(TIME_INDEX) as fd:
             # No record at or before the entry's offset is newer than the entry, so the search can begin there.
             read = partial(segment.store.files.read_exactly, fd)
-            entry = indexes.floor(read, indexes.TIME_ENTRY, segment.time_count, timestamp - 1)
+            entry = indexes.floor_entry(read, indexes.TIME_ENTRY, segment.time_count, timestamp - 1)
         if entry is not None:
             begin = max(begin, segment.base + entry[1])
-    start = segment.locate(max(begin, segment.base))
+    start = segment.locate_batch(max(begin, segment.base))
     some = [] if start is None else [start]
     most = 1
     while some:
         yield from some
-        some = list(islice(segment.walk(some[-1][0] + some[-1][1].size), most))
+        some = list(islice(segment.walk_batches(some[-1][0] + some[-1][1].size), most))
         most = min(2 * most, HEADERS)
 
 
-def _in_body(log: Log, header: BatchHeader, timestamp: int, body: memoryview) -> Steps[Found | None]:
-    for page in pages(body, header):
+def _find_record_in_body(log: Log, header: BatchHeader, timestamp: int, body: memoryview) -> Steps[Found | None]:
+    for page in iter_record_pages(body, header):
         for delta, when, _, _, _, _ in page:
             if when >= timestamp and log.start_offset <= header.base_offset + delta <= header.last_offset:
                 return header.base_offset + delta, when, header.leader_epoch
@@ -152,11 +154,11 @@ def _in_body(log: Log, header: BatchHeader, timestamp: int, body: memoryview) ->
 def read_batch(segment: Segment, position: int, header: BatchHeader) -> bytes:
     """One whole batch. Raises ``StorageError``, also if the CRC is wrong."""
     data = segment.read(position, header.size)
-    check_batch(segment, position, header, data)
+    check_batch_crc(segment, position, header, data)
     return data
 
 
-def check_batch(segment: Segment, position: int, header: BatchHeader, data: bytes) -> None:
+def check_batch_crc(segment: Segment, position: int, header: BatchHeader, data: bytes) -> None:
     """Raise ``DamageError`` if the CRC of this stored batch is wrong."""
     try:
         verify_crc(data, header)

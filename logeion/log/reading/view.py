@@ -21,11 +21,11 @@ from logeion.wire.errors import KafkaStorageError, OffsetOutOfRangeError, Storag
 
 from ..disk import gaps
 from ..disk.files import Files
-from ..disk.store import Store, failed
+from ..disk.store import Store, wrap_os_error
 from ..disk.walk import Walk
 from ..formats import index as indexes
 from ..formats import txn_index
-from ..formats.names import INDEX, LOG, TXN_INDEX, parse, stem
+from ..formats.names import INDEX, LOG, TXN_INDEX, parse_segment_name, segment_stem
 from ..formats.txn_index import Ended
 
 # How often a cache looks for open files that were removed.
@@ -120,49 +120,49 @@ class Descriptors:
             try:
                 current = self.files.identity_at(path)
             except OSError:
-                self.forget(path)
+                self.evict(path)
                 raise
             if current == known.identity:
                 self._open.move_to_end(path)
                 return known
-            self.forget(path)
+            self.evict(path)
         descriptor = Descriptor(self.files, path)
         self._open[path] = descriptor
         while len(self._open) > self.limit:
             self._open.popitem(last=False)[1].release()
-        self._plan_sweep()
+        self._schedule_sweep()
         return descriptor
 
-    def _plan_sweep(self) -> None:
+    def _schedule_sweep(self) -> None:
         if self._later is not None and self._open and not self._sweep_due:
             self._sweep_due = True
-            self._later(SWEEP_S, self._sweep)
+            self._later(SWEEP_S, self._evict_stale_files)
 
-    def _sweep(self) -> None:
+    def _evict_stale_files(self) -> None:
         for path, known in list(self._open.items()):
             with contextlib.suppress(OSError):
                 if self.files.identity_at(path) == known.identity:
                     continue
-            self.forget(path)
+            self.evict(path)
         self._sweep_due = False
-        self._plan_sweep()
+        self._schedule_sweep()
 
-    def forget(self, path: str) -> None:
+    def evict(self, path: str) -> None:
         """Drop one file from the cache."""
         known = self._open.pop(path, None)
         if known is not None:
             known.release()
 
-    def forget_directory(self, directory: str) -> None:
+    def evict_directory(self, directory: str) -> None:
         """Drop all files of a directory from the cache."""
         prefix = directory + "/"
         for path in [path for path in self._open if path.startswith(prefix)]:
-            self.forget(path)
+            self.evict(path)
 
     def close(self) -> None:
         """Drop all files from the cache; a file that a slice still uses is closed when the slice is released."""
         for path in list(self._open):
-            self.forget(path)
+            self.evict(path)
 
 
 class LogView:
@@ -187,27 +187,29 @@ class LogView:
         if offset < log_start:
             raise OffsetOutOfRangeError(f"offset {offset} is below the log start {log_start}")
         if end_segment not in self._bases:
-            self._refresh()
+            self._refresh_segment_list()
         for _attempt in range(4):
             try:
-                return self._slice(offset, max_bytes, end_segment, end_position)
+                return self._find_slice(offset, max_bytes, end_segment, end_position)
             except FileNotFoundError:
                 # The segment was deleted, compacted or renamed since the last listing: list the directory again.
-                self._refresh()
+                self._refresh_segment_list()
         raise KafkaStorageError(f"the segments of {self.directory} were deleted or replaced while they were read")
 
-    def span(self, segment: int, identity: tuple[int, int], position: int, size: int, first: int) -> ByteRange | None:
+    def reopen_range(
+        self, segment: int, identity: tuple[int, int], position: int, size: int, first: int
+    ) -> ByteRange | None:
         """The batches that another view has found; None if their file was replaced or deleted since.
 
         ``first`` is the offset at which they begin. Raises ``StorageError``.
         """
-        path = f"{self.directory}/{stem(segment)}{LOG}"
+        path = f"{self.directory}/{segment_stem(segment)}{LOG}"
         try:
             log = self._descriptors.get(path)
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise failed(error, "read", path) from error
+            raise wrap_os_error(error, "read", path) from error
         if log.identity != identity:
             return None
         log.retain()
@@ -216,11 +218,13 @@ class LogView:
     def read(self, segment: int, position: int, size: int) -> bytes:
         """These bytes of a segment, unchecked. After an error there are fewer or none; ``slice`` reports the error."""
         try:
-            return self._descriptors.get(f"{self.directory}/{stem(segment)}{LOG}").read(size, position)
+            return self._descriptors.get(f"{self.directory}/{segment_stem(segment)}{LOG}").read(size, position)
         except OSError:
             return b""
 
-    def aborted(self, piece: ByteRange, *, last_stable: int, last_abort: int, end_segment: int) -> list[Ended] | None:
+    def aborted_transactions(
+        self, piece: ByteRange, *, last_stable: int, last_abort: int, end_segment: int
+    ) -> list[Ended] | None:
         """The aborted transactions that reach into a slice below ``last_stable``, sorted by their first offsets.
 
         ``last_abort`` is the offset of the newest abort marker, and the high watermark lies in ``end_segment``. None
@@ -228,12 +232,12 @@ class LogView:
         missing. Raises ``StorageError``.
         """
         if end_segment not in self._bases:
-            self._refresh()
-        path = f"{self.directory}/{stem(piece.segment)}{LOG}"
+            self._refresh_segment_list()
+        path = f"{self.directory}/{segment_stem(piece.segment)}{LOG}"
         try:
-            end = min(self._end_of(piece, last_stable), last_stable)
+            end = min(self._offset_after_slice(piece, last_stable), last_stable)
             found = []
-            for entry in self._aborts(piece, last_abort):
+            for entry in self._read_abort_entries(piece, last_abort):
                 if entry.first_offset < end:
                     found.append(entry)
                 if entry.stable_offset >= end:
@@ -243,50 +247,52 @@ class LogView:
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise failed(error, "read the aborted transactions of", path) from error
+            raise wrap_os_error(error, "read the aborted transactions of", path) from error
         return sorted(found, key=lambda entry: entry.first_offset)
 
     def check_gap(self, start: int, end: int) -> None:
         """Raises ``StorageError``, unless a compaction may have removed the records from ``start`` to ``end``."""
-        if end > gaps.end(Store(self._files, self.directory), compact=False):
-            self._refresh()  # a repair may have brought a segment back
+        if end > gaps.gapless_from_offset(Store(self._files, self.directory), compact=False):
+            self._refresh_segment_list()  # a repair may have brought a segment back
             raise StorageError(f"{self.directory} is damaged: offset {start} is missing", self.directory)
 
-    def _end_of(self, piece: ByteRange, otherwise: int) -> int:
+    def _offset_after_slice(self, piece: ByteRange, otherwise: int) -> int:
         """The offset of the batch or the segment that follows a slice."""
         base_offset = piece.file.read(8, piece.position + piece.size)
         if len(base_offset) == 8:
             return int.from_bytes(base_offset, "big")
         return next(self._bases.irange(piece.segment + 1), otherwise)
 
-    def _aborts(self, piece: ByteRange, last_abort: int) -> Iterator[Ended]:
+    def _read_abort_entries(self, piece: ByteRange, last_abort: int) -> Iterator[Ended]:
         """The entries of all indexes from the slice's first offset on."""
         for base in self._bases.irange(piece.segment, last_abort):
             try:
-                index = self._descriptors.get(f"{self.directory}/{stem(base)}{TXN_INDEX}")
+                index = self._descriptors.get(f"{self.directory}/{segment_stem(base)}{TXN_INDEX}")
             except FileNotFoundError:
                 continue
             count = self._files.size(index.fd) // txn_index.ENTRY.size
-            yield from txn_index.ending_from(partial(self._files.read_exactly, index.fd), count, piece.first_offset)
+            yield from txn_index.read_aborts_from(
+                partial(self._files.read_exactly, index.fd), count, piece.first_offset
+            )
 
     def close(self) -> None:
         """Forget this directory's files."""
-        self._descriptors.forget_directory(self.directory)
+        self._descriptors.evict_directory(self.directory)
         if self._own:
             self._descriptors.close()
 
-    def _refresh(self) -> None:
+    def _refresh_segment_list(self) -> None:
         try:
             entries = self._files.list(self.directory)
         except OSError as error:
-            raise failed(error, "list", self.directory) from error
-        parts = (parse(entry.name) for entry in entries)
+            raise wrap_os_error(error, "list", self.directory) from error
+        parts = (parse_segment_name(entry.name) for entry in entries)
         self._bases = SortedList(part.base for part in parts if part and part.kind == LOG and not part.state)
 
-    def _slice(self, offset: int, max_bytes: int, end_segment: int, end_position: int) -> ByteRange | None:
+    def _find_slice(self, offset: int, max_bytes: int, end_segment: int, end_position: int) -> ByteRange | None:
         number = self._bases.bisect_right(offset) - 1
         if number < 0:
-            self._refresh()
+            self._refresh_segment_list()
             number = self._bases.bisect_right(offset) - 1
             if number < 0:
                 raise OffsetOutOfRangeError(f"offset {offset} is before the first segment of {self.directory}")
@@ -294,41 +300,41 @@ class LogView:
             base: int = self._bases[number]
             if base > end_segment:
                 return None
-            path = f"{self.directory}/{stem(base)}{LOG}"
+            path = f"{self.directory}/{segment_stem(base)}{LOG}"
             try:
                 log = self._descriptors.get(path)
                 limit = self._files.size(log.fd)
                 if base == end_segment:
                     limit = min(limit, end_position)
-                found = self._find(log, base, offset, limit)
+                found = self._locate_batch(log, base, offset, limit)
                 if found is not None:
                     position, size, first = found
                     if size < max_bytes:
-                        size = self._cut(base, position, size, max_bytes, limit)
+                        size = self._slice_size(base, position, size, max_bytes, limit)
                     log.retain()
                     return ByteRange(log, position, size, first, base)
             except FileNotFoundError:
                 raise
             except OSError as error:
-                raise failed(error, "read", path) from error
+                raise wrap_os_error(error, "read", path) from error
             # The segment ends before the offset (compaction took its last records): the next one begins after it.
             number += 1
         return None
 
-    def _find(self, log: Descriptor, base: int, offset: int, limit: int) -> tuple[int, int, int] | None:
+    def _locate_batch(self, log: Descriptor, base: int, offset: int, limit: int) -> tuple[int, int, int] | None:
         """Position, size and base offset of the first batch that reaches ``offset``; None if none does."""
-        start = self._indexed(base, offset - base, 0)[1] if offset > base else 0
+        start = self._index_floor_entry(base, offset - base, 0)[1] if offset > base else 0
         if 0 < start < limit:
-            found, sure = self._walk(log, base, offset, start, limit)
+            found, sure = self._scan_to_offset(log, base, offset, start, limit)
             if sure:
                 return found
-        found, sure = self._walk(log, base, offset, 0, limit)
+        found, sure = self._scan_to_offset(log, base, offset, 0, limit)
         if not sure:
-            path = f"{self.directory}/{stem(base)}{LOG}"
+            path = f"{self.directory}/{segment_stem(base)}{LOG}"
             raise StorageError(f"{path} is damaged before offset {offset}", path)
         return found
 
-    def _walk(
+    def _scan_to_offset(
         self, log: Descriptor, base: int, offset: int, start: int, limit: int
     ) -> tuple[tuple[int, int, int] | None, bool]:
         """The batch that was found, and whether to trust that: a bad index may lead to no batch or to a later one."""
@@ -340,25 +346,27 @@ class LogView:
                 return (position, header.size, header.base_offset), True
         return None, not walk.fault or (walk.fault == "torn" and not start)
 
-    def _cut(self, base: int, position: int, size: int, max_bytes: int, limit: int) -> int:
+    def _slice_size(self, base: int, position: int, size: int, max_bytes: int, limit: int) -> int:
         """How many bytes to take from ``position``: up to ``limit``, or a batch boundary that the index knows."""
         if limit - position <= max_bytes:
             return limit - position
-        boundary = self._indexed(base, position + max_bytes, 1)[1]
+        boundary = self._index_floor_entry(base, position + max_bytes, 1)[1]
         return boundary - position if boundary >= position + size else size
 
-    def _indexed(self, base: int, key: int, field: int) -> tuple[int, int]:
+    def _index_floor_entry(self, base: int, key: int, field: int) -> tuple[int, int]:
         """The index's last entry whose ``field`` (0 offset, 1 position) is not above ``key``; zeros without one.
 
         An index that is missing or cannot be read only makes the search longer.
         """
         try:
-            descriptor = self._descriptors.get(f"{self.directory}/{stem(base)}{INDEX}")
+            descriptor = self._descriptors.get(f"{self.directory}/{segment_stem(base)}{INDEX}")
             count = self._files.size(descriptor.fd) // indexes.OFFSET_ENTRY.size
             if not count:
                 return 0, 0
             fd, pread = descriptor.fd, self._files.pread
-            entry = indexes.floor(lambda size, at: pread(fd, size, at), indexes.OFFSET_ENTRY, count, key, field=field)
+            entry = indexes.floor_entry(
+                lambda size, at: pread(fd, size, at), indexes.OFFSET_ENTRY, count, key, field=field
+            )
         except OSError:
             return 0, 0
         return entry or (0, 0)

@@ -20,11 +20,11 @@ from ..disk import gaps, redo, tier_file
 from ..disk.files import Data
 from ..disk.segment import Segment
 from ..disk.store import DamageError, Store
-from ..disk.swap import finish_swap, remove_replaced
+from ..disk.swap import finish_swap, remove_replaced_segments
 from ..formats import checkpoints, names
 from ..formats.epochs import UNKNOWN
-from ..restart.durability import write_again
-from ..restart.opening import take_lock
+from ..restart.durability import rewrite_for_next_sync
+from ..restart.opening import lock_directory
 
 
 class Patch:
@@ -38,7 +38,7 @@ class Patch:
         self._fd, self._size = -1, 0
         self._sparse = self._other_epochs = False
 
-    def add(self, data: bytes, *, committed: int, sparse: bool) -> bool:
+    def add_peer_batches(self, data: bytes, *, committed: int, sparse: bool) -> bool:
         """Take those of a peer's batches that this log has had. Returns whether the hole is smaller now.
 
         ``committed`` is the peer's high watermark. ``sparse`` allows the gaps of the peer's compaction.
@@ -50,18 +50,18 @@ class Patch:
                 first = header.base_offset
                 if first < self.offset or (first > self.offset and not sparse):
                     break
-                if first < end and (header.next_offset > end or not self._belongs(header, committed)):
+                if first < end and (header.next_offset > end or not self._belongs_to_log(header, committed)):
                     break
                 self._sparse |= first > self.offset
                 self.offset = min(header.next_offset, end)
                 if first >= end:
                     break
-                self._append(view[at : at + header.size], first)
+                self._append_batch(view[at : at + header.size], first)
         except CorruptMessageError:
             pass  # another peer may have the rest
         return self.offset > before
 
-    def _belongs(self, header: BatchHeader, committed: int) -> bool:
+    def _belongs_to_log(self, header: BatchHeader, committed: int) -> bool:
         """An offset has one content in each leader epoch (replication.md, L1). A peer may have another epoch's."""
         survey, offset = self._survey, header.base_offset
         named = survey.epoch_at(offset)
@@ -74,51 +74,51 @@ class Patch:
             return True
         return offset < survey.committed and (named == UNKNOWN or survey.epochs_wrong)
 
-    def _append(self, batch: Data, offset: int) -> None:
-        self._begin()
-        at_end = self._hole.stop >= self._survey.size(self._hole.segment)
+    def _append_batch(self, batch: Data, offset: int) -> None:
+        self._start_draft_if_needed()
+        at_end = self._hole.stop >= self._survey.segment_size(self._hole.segment)
         if at_end and self._size and self._size + len(batch) > self._survey.config.segment_bytes:
-            self._close()
-            self._open(offset)
+            self._sync_and_close_draft()
+            self._open_draft(offset)
         self._write(batch)
 
-    def _begin(self) -> None:
+    def _start_draft_if_needed(self) -> None:
         if not self.bases:
-            self._open(self._hole.segment)
-            self._copy(0, self._hole.position)
+            self._open_draft(self._hole.segment)
+            self._copy_from_old_segment(0, self._hole.position)
 
-    def _open(self, base: int) -> None:
+    def _open_draft(self, base: int) -> None:
         self.bases.append(base)
-        self._fd, self._size = self._store.open_write(_draft(base), create=True, empty=True), 0
+        self._fd, self._size = self._store.open_write(_draft_file_name(base), create=True, empty=True), 0
 
     def _write(self, data: Data) -> None:
-        self._size += self._store.write(self._fd, _draft(self.bases[-1]), [data], self._size)
+        self._size += self._store.write(self._fd, _draft_file_name(self.bases[-1]), [data], self._size)
 
-    def _copy(self, position: int, stop: int) -> None:
+    def _copy_from_old_segment(self, position: int, stop: int) -> None:
         old = Segment(self._store, self._hole.segment)
         while position < stop and (data := old.read(position, min(STEP_BYTES, stop - position))):
             self._write(data)
             position += len(data)
 
-    def _close(self) -> None:
-        self._store.sync(self._fd, _draft(self.bases[-1]))
+    def _sync_and_close_draft(self) -> None:
+        self._store.sync(self._fd, _draft_file_name(self.bases[-1]))
         self._store.files.close(self._fd)
         self._fd = -1
 
     def commit(self) -> None:
         """Put the new files in place. Later holes of the segment must have been filled before, or never."""
         store, hole = self._store, self._hole
-        self._begin()
-        if hole.stop < self._survey.size(hole.segment):
-            self._copy(hole.stop, LONG_MAX)
-        self._close()
+        self._start_draft_if_needed()
+        if hole.stop < self._survey.segment_size(hole.segment):
+            self._copy_from_old_segment(hole.stop, LONG_MAX)
+        self._sync_and_close_draft()
         if self._sparse:
-            gaps.allow(store, self.offset, self._survey.certain)
+            gaps.allow_below(store, self.offset, self._survey.certain)
         for base in reversed(self.bases):
-            store.rename(_draft(base), names.stem(base) + names.LOG)
+            store.rename(_draft_file_name(base), names.segment_stem(base) + names.LOG)
         if self._other_epochs:
             store.unlink(names.EPOCHS)  # the next start reads them from the batches
-        store.sync_names()
+        store.sync_directory()
 
     def discard(self) -> None:
         """Remove what was not put in place."""
@@ -126,57 +126,60 @@ class Patch:
             self._store.files.close(self._fd)
             self._fd = -1
         for base in self.bases:
-            self._store.unlink(_draft(base))
+            self._store.unlink(_draft_file_name(base))
 
 
-def _draft(base: int) -> str:
-    return names.stem(base) + names.LOG + names.CLEANED
+def _draft_file_name(base: int) -> str:
+    return names.segment_stem(base) + names.LOG + names.CLEANED
 
 
-def begin(store: Store, config: LogConfig, cause: str) -> None:
+def begin_repair(store: Store, config: LogConfig, cause: str) -> None:
     """Mark the log as damaged, apply its journal, and undo what would mislead a scrub. The caller has the lock."""
     if not store.files.exists(store.path(names.DAMAGED)):
         store.replace(names.DAMAGED, cause.encode() + b"\n", durable=True)
-        store.sync_names()
+        store.sync_directory()
     tier_file.finish_reset(store, tier_file.read(store))
-    redo.detach(store)
+    redo.detach_from_journals(store)
     survey = Survey(store, config)
     for base in survey.swaps:
         try:
             finish_swap(store, base)
         except DamageError:
-            _give_up_swap(store, config, base)
+            _abandon_compaction_swap(store, config, base)
     if survey.start_wrong and survey.state is not None:
         store.replace(names.LOG_START, checkpoints.encode_offset(survey.state.log_start), durable=True)
 
 
-def _give_up_swap(store: Store, config: LogConfig, base: int) -> None:
+def _abandon_compaction_swap(store: Store, config: LogConfig, base: int) -> None:
     """The new segment of a compaction is damaged. The old segments stay, unless it has begun to replace them."""
-    swap = names.stem(base) + names.LOG + names.SWAP
-    store.keep([swap], store.directory + names.CUT)
+    swap = names.segment_stem(base) + names.LOG + names.SWAP
+    store.hard_link_into([swap], store.directory + names.CUT)
     survey = Survey(store, config)
-    if survey.size(base):
+    if survey.segment_size(base):
         bases, survey.bases = survey.bases, [base]
-        sound = (found[2].last_offset for found in survey.walk(base) if not isinstance(found, Hole))
+        sound = (found[2].last_offset for found in survey.walk_batches_and_holes(base) if not isinstance(found, Hole))
         last = max(sound, default=base)
-        store.keep([names.stem(old) + names.LOG for old in bases if base < old <= last], store.directory + names.CUT)
-        remove_replaced(store, base, last)
+        store.hard_link_into(
+            [names.segment_stem(old) + names.LOG for old in bases if base < old <= last], store.directory + names.CUT
+        )
+        remove_replaced_segments(store, base, last)
     store.unlink(swap)
 
 
-def cut(survey: Survey, hole: Hole) -> None:
+def truncate_at_hole(survey: Survey, hole: Hole) -> None:
     """Let the log end where this hole begins. The old segments are kept beside the log's directory."""
     store = survey.store
-    store.keep(
-        [names.stem(base) + names.LOG for base in survey.bases if base >= hole.segment], store.directory + names.CUT
+    store.hard_link_into(
+        [names.segment_stem(base) + names.LOG for base in survey.bases if base >= hole.segment],
+        store.directory + names.CUT,
     )
     for base in reversed([base for base in survey.bases if base > hole.segment]):
         for suffix in names.ALL_SEGMENT_FILES:
-            store.unlink(names.stem(base) + suffix)
-    _leave_out(survey, hole._replace(stop=LONG_MAX))
+            store.unlink(names.segment_stem(base) + suffix)
+    _rewrite_without_hole(survey, hole._replace(stop=LONG_MAX))
 
 
-def _leave_out(survey: Survey, hole: Hole) -> None:
+def _rewrite_without_hole(survey: Survey, hole: Hole) -> None:
     patch = Patch(survey, hole)
     try:
         patch.commit()
@@ -184,44 +187,44 @@ def _leave_out(survey: Survey, hole: Hole) -> None:
         patch.discard()
 
 
-def index_anew(store: Store, config: LogConfig, bases: Iterable[int]) -> None:
+def rebuild_segment_indexes(store: Store, config: LogConfig, bases: Iterable[int]) -> None:
     """Write the indexes of these segments from their batches."""
     survey = Survey(store, config)
     for base in sorted(set(bases) & set(survey.bases)):
-        Segment(store, base, size=survey.size(base)).rebuild_indexes(config.index_interval_bytes)
+        Segment(store, base, size=survey.segment_size(base)).rebuild_indexes(config.index_interval_bytes)
 
 
-def finish(scrub: Scrub) -> None:
+def finish_repair(scrub: Scrub) -> None:
     """Write the stale files of a log without holes again, and let the log be opened."""
     survey, store = scrub.survey, scrub.survey.store
-    stale = [file for file in map(names.parse, scrub.stale) if file is not None]
-    index_anew(store, survey.config, (file.base for file in stale if file.kind in names.SEGMENT_FILES))
+    stale = [file for file in map(names.parse_segment_name, scrub.stale) if file is not None]
+    rebuild_segment_indexes(store, survey.config, (file.base for file in stale if file.kind in names.SEGMENT_FILES))
     aborts = [file.base for file in stale if file.kind == names.TXN_INDEX]
     for offset in survey.snapshots:
         # A start writes the indexes of aborted transactions again, from the newest snapshot on.
-        if offset > min(aborts, default=LONG_MAX) or names.stem(offset) + names.SNAPSHOT in scrub.stale:
-            store.unlink(names.stem(offset) + names.SNAPSHOT)
+        if offset > min(aborts, default=LONG_MAX) or names.segment_stem(offset) + names.SNAPSHOT in scrub.stale:
+            store.unlink(names.segment_stem(offset) + names.SNAPSHOT)
     for base in aborts:
-        store.replace(names.stem(base) + names.TXN_INDEX, b"", durable=True)
+        store.replace(names.segment_stem(base) + names.TXN_INDEX, b"", durable=True)
     if survey.epochs_wrong:
         store.replace(names.EPOCHS, scrub.epochs.encode(), durable=True)
-    store.sync_names()
+    store.sync_directory()
     store.unlink(names.DAMAGED)
-    store.sync_names()
+    store.sync_directory()
 
 
-def scrubbed(store: Store, config: LogConfig, *, replicated: bool = False) -> Scrub:
+def scrub_whole_log(store: Store, config: LogConfig, *, replicated: bool = False) -> Scrub:
     """A scrub of the whole log, at full speed."""
     scrub = Scrub(Survey(store, config, searches=True), replicated=replicated)
-    for _ in scrub.steps():
+    for _ in scrub.scan_in_steps():
         pass
     return scrub
 
 
-def _begin_again(survey: Survey) -> None:
+def _recreate_essential_files(survey: Survey) -> None:
     """Write the files without which a log counts as gone (see ``held``)."""
     if not survey.bases:
-        survey.store.replace(names.stem(survey.start) + names.LOG, b"", durable=True)
+        survey.store.replace(names.segment_stem(survey.start) + names.LOG, b"", durable=True)
     if names.STATE not in survey.sizes:
         survey.store.replace(names.STATE, b"", durable=True)
 
@@ -230,7 +233,7 @@ def unusable_files(store: Store) -> list[str]:
     """The files without records for which a start refuses the log: they cannot be read, or make no sense."""
     found = []
     for entry in store.list():
-        name, parts = entry.name, names.parse(entry.name)
+        name, parts = entry.name, names.parse_segment_name(entry.name)
         if not entry.regular or not (name in names.SINGLE or (parts and parts.kind != names.LOG)):
             continue
         try:
@@ -249,68 +252,70 @@ def unusable_files(store: Store) -> list[str]:
     return found
 
 
-def _remove_unusable(store: Store) -> None:
+def _remove_unusable_files(store: Store) -> None:
     if unusable := unusable_files(store):
-        store.keep(unusable, store.directory + names.CUT)
+        store.hard_link_into(unusable, store.directory + names.CUT)
     for name in unusable:
         if name in (names.FAILED, names.DAMAGED, names.GAPS_END, names.CLEANER):
             store.replace(name, b"", durable=True)  # these say something by being there
-        elif name == names.LOG_START and (state := _state(store, unusable)) is not None:
+        elif name == names.LOG_START and (state := _read_partition_state(store, unusable)) is not None:
             store.replace(name, checkpoints.encode_offset(state.log_start), durable=True)
         else:
             store.unlink(name)
 
 
-def _state(store: Store, unusable: list[str]) -> checkpoints.State | None:
-    return None if names.STATE in unusable else store.decoded(names.STATE, checkpoints.State.decode)
+def _read_partition_state(store: Store, unusable: list[str]) -> checkpoints.State | None:
+    return None if names.STATE in unusable else store.read_decoded(names.STATE, checkpoints.State.decode)
 
 
 def _sync_past_gaps(scrub: Scrub) -> None:
     """Raise the recovery point past the gaps between segments. Above it, recovery ends the log at such a gap."""
     survey, store = scrub.survey, scrub.survey.store
-    point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
-    gaps_end = gaps.recorded(store) or 0
-    bases = [base for base in survey.bases_from(survey.recovery_point) if base <= gaps_end]
+    point = store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
+    gaps_end = gaps.read_saved_end(store) or 0
+    bases = [base for base in survey.segment_bases_from(survey.recovery_point) if base <= gaps_end]
     if point is None or not bases or bases[-1] <= point.offset:
         return
-    index_anew(store, survey.config, bases[:-1])
+    rebuild_segment_indexes(store, survey.config, bases[:-1])
     for base, suffix in product(bases[:-1], names.ALL_SEGMENT_FILES):
-        if suffix == names.TXN_INDEX and names.stem(base) + suffix not in survey.sizes:
+        if suffix == names.TXN_INDEX and names.segment_stem(base) + suffix not in survey.sizes:
             continue
-        write_again(Segment(store, base), suffix, 0)
-        fd = store.open_write(names.stem(base) + suffix)
+        rewrite_for_next_sync(Segment(store, base), suffix, 0)
+        fd = store.open_write(names.segment_stem(base) + suffix)
         try:
-            store.sync(fd, names.stem(base) + suffix)
+            store.sync(fd, names.segment_stem(base) + suffix)
         finally:
             store.files.close(fd)
     store.replace(names.EPOCHS, scrub.epochs.encode(), durable=True)
-    store.sync_names()
+    store.sync_directory()
     raised = checkpoints.RecoveryPoint(offset=bases[-1], boot_id=point.boot_id, mount_id=point.mount_id)
     store.replace(names.RECOVERY_POINT, checkpoints.encode_json(raised), durable=True)
 
 
 def accept_loss(store: Store, config: LogConfig) -> list[Hole]:
     """Remove the damaged batches, and keep all others at their offsets. Returns what is lost."""
-    lock = take_lock(store)
+    lock = lock_directory(store)
     try:
-        _remove_unusable(store)
-        begin(store, config, "an operator removes damaged batches")
-        scrub = scrubbed(store, config)
+        _remove_unusable_files(store)
+        begin_repair(store, config, "an operator removes damaged batches")
+        scrub = scrub_whole_log(store, config)
         survey = scrub.survey
         lost = [
             hole._replace(end=max(survey.certain, hole.start)) if hole.end == LONG_MAX else hole for hole in scrub.holes
         ]
-        store.keep([names.stem(hole.segment) + names.LOG for hole in lost], store.directory + names.CUT)
+        store.hard_link_into(
+            [names.segment_stem(hole.segment) + names.LOG for hole in lost], store.directory + names.CUT
+        )
         for hole in reversed(lost):
-            gaps.allow(store, hole.end, survey.certain)
+            gaps.allow_below(store, hole.end, survey.certain)
             if hole.end > hole.start and hole._replace(end=LONG_MAX) in scrub.holes:
                 # Consumers have seen the lost offsets, so new records get later ones.
-                store.replace(names.stem(hole.end) + names.LOG, b"", durable=True)
-            _leave_out(survey, hole)
-        _begin_again(Survey(store, config))
-        scrub = scrubbed(store, config)
+                store.replace(names.segment_stem(hole.end) + names.LOG, b"", durable=True)
+            _rewrite_without_hole(survey, hole)
+        _recreate_essential_files(Survey(store, config))
+        scrub = scrub_whole_log(store, config)
         _sync_past_gaps(scrub)
-        finish(scrub)
+        finish_repair(scrub)
         return lost
     finally:
         store.files.close(lock)

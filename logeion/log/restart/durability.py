@@ -84,48 +84,48 @@ class Durability:
         # The first sync ends the doubt. Otherwise the doubt would grow with each of many quick restarts.
         self._since_saved = 0 if self.doubt is None else SAVE_BYTES
 
-    def note_written(self, size: int, records: int) -> None:
+    def on_appended(self, size: int, records: int) -> None:
         """The log has grown by ``size`` bytes and this number of records."""
         self.unsynced_records += records
         self._since_point += size
         self._since_saved += size
 
-    def note_held(self, durable_end: int) -> None:
+    def ensure_held_file(self, durable_end: int) -> None:
         """Write the note of a replicated log, before the log confirms its first record."""
         if self._noted or self.replica is None or not durable_end:
             return
         try:
-            held.note(self._store, self.replica)
+            held.write_held_file(self._store, self.replica)
             self._noted = True
         except StorageError as error:
             self._store.warn(str(error))  # the next record brings another attempt
 
-    def note_durable(self, end: int) -> None:
+    def mark_durable_up_to(self, end: int) -> None:
         """All below ``end`` is on the device, in the segments or in the journal."""
         self.synced_end = max(self.synced_end, end)
-        self.note_held(end)
+        self.ensure_held_file(end)
 
-    def note_all_stored(self) -> None:
+    def on_journal_applied(self) -> None:
         """The segments on the device have all that the journal had."""
         self.stored_end = self.synced_end
 
-    def note_synced(self, end: int, log_end: int) -> None:
+    def on_segments_synced(self, end: int, log_end: int) -> None:
         """The segments are synced up to ``end``."""
         self.unsynced_records = log_end - max(self.synced_end, end)
         self.stored_end = max(self.stored_end, end)
-        self.note_durable(end)
+        self.mark_durable_up_to(end)
         if self._since_saved >= SAVE_BYTES:
-            self.raise_saved_end()
+            self.advance_saved_synced_end()
             self._since_saved = 0
 
     # The recovery point (docs/design/storage.md#rolls-and-recovery-points)
 
     @property
-    def point_is_due(self) -> bool:
+    def recovery_point_is_due(self) -> bool:
         """Whether the log has grown enough for the next recovery point."""
         return self._since_point >= CHECKPOINT_BYTES
 
-    def draft_point(self, handle: SyncHandle, offset: int) -> None:
+    def draft_recovery_point(self, handle: SyncHandle, offset: int) -> None:
         """Write the next recovery point under a temporary name, and add it to this sync. Raises ``StorageError``."""
         store = self._store
         self._next_point, self._since_point = None, 0
@@ -134,18 +134,18 @@ class Durability:
             if data := store.read(name, 1 << 24):
                 self._overwrite(name, data)
                 if not (name == names.METADATA and store.id_dirty):
-                    handle.add_for_point(store.path(name))
+                    handle.add_recovery_point_file(store.path(name))
         plan = self._prepare_point(self.recovery_point, offset)
         for name in plan.indexes:
             handle.add_file(store.path(name))
         for name in plan.others:
-            handle.add_for_point(store.path(name))
+            handle.add_recovery_point_file(store.path(name))
         store.unlink(NEXT_POINT)
-        self._overwrite(NEXT_POINT, self._encode_point(offset, plan.indexed), create=True)
-        handle.add_for_point(store.path(NEXT_POINT))
+        self._overwrite(NEXT_POINT, self._encode_recovery_point(offset, plan.indexed), create=True)
+        handle.add_recovery_point_file(store.path(NEXT_POINT))
         self._next_point = handle, offset, plan
 
-    def adopt_point(self, handle: SyncHandle) -> bool:
+    def commit_recovery_point(self, handle: SyncHandle) -> bool:
         """Let the point of this successful sync count, if it has one that is still valid. Raises ``StorageError``."""
         if self._next_point is None or self._next_point[0] is not handle:
             return False
@@ -158,7 +158,7 @@ class Durability:
         self.recovery_point = offset
         plan.done()
         self._loose.clear()
-        self._unmark()
+        self._remove_rolled_marker()
         return True
 
     def write_recovery_point(self, offset: int) -> None:
@@ -172,37 +172,37 @@ class Durability:
             self._loose.discard(name)
         if offset and offset >= self.recovery_point:
             plan = self._prepare_point(self.recovery_point, offset)
-            self._sync_planned(plan)
+            self._sync_planned_files(plan)
             self._write_recovery_point(offset, durable=True, indexed=plan.indexed)
             plan.done()
         else:
             self._write_recovery_point(offset, durable=True)
-        self._unmark()
+        self._remove_rolled_marker()
 
-    def _sync_planned(self, plan: PointPlan) -> None:
+    def _sync_planned_files(self, plan: PointPlan) -> None:
         store, has_aborts = self._store, any(name.endswith(names.TXN_INDEX) for name in plan.others)
         if has_aborts and not store.files.exists(store.path(NEXT_POINT)):
             # The file tells a start that this sync may have failed.
             store.files.close(store.open_write(NEXT_POINT, create=True))
         for name in plan.indexes + plan.others:
-            with store.reading(name) as fd:
+            with store.open_for_reading(name) as fd:
                 try:
                     store.sync(fd, name)
                 except StorageError as error:
                     if name in plan.indexes:
-                        self.fail_sync(error)
+                        self.fence_after_failed_sync(error)
                     else:
                         plan.failed()
                     raise
         if has_aborts:
-            store.sync_names()
+            store.sync_directory()
 
-    def begin(self) -> None:
+    def init_recovery_point(self) -> None:
         """Write the recovery point of a new log, without a sync: if a host crash takes it, the next start checks the
         whole log, as it does with this point."""
         self._write_recovery_point(0, durable=False)
 
-    def before_roll(self) -> None:
+    def ensure_rolled_marker(self) -> None:
         """Make the file ``rolled``, which stands in for a recovery point of 0 whose bytes a power cut may take.
 
         Without either, a start cannot tell a lost record from one that was compacted away. Raises ``StorageError``.
@@ -211,7 +211,7 @@ class Durability:
             self._store.files.close(self._store.open_write(names.ROLLED, create=True))
             self._marked = True
 
-    def _unmark(self) -> None:
+    def _remove_rolled_marker(self) -> None:
         if self._marked:
             self._store.unlink(names.ROLLED)
             self._marked = False
@@ -230,7 +230,7 @@ class Durability:
             if self._next_point is not None:
                 # The sync under way may miss this write, so the next sync brings the point.
                 self._next_point, self._since_point = None, CHECKPOINT_BYTES
-        if durable or not epochs.extends(data, store.read(names.EPOCHS, 1 << 24) or b""):
+        if durable or not epochs.is_append_only_change(data, store.read(names.EPOCHS, 1 << 24) or b""):
             store.replace(names.EPOCHS, data, durable=durable)
             return
         # In place: ext4 writes a file to the device at once if that file replaces another one.
@@ -243,16 +243,16 @@ class Durability:
         finally:
             self._store.files.close(fd)
 
-    def _encode_point(self, offset: int, indexed: checkpoints.Indexed | None) -> bytes:
+    def _encode_recovery_point(self, offset: int, indexed: checkpoints.Indexed | None) -> bytes:
         mount_id = self._store.mount_id()
         point = checkpoints.RecoveryPoint(offset=offset, boot_id=self._boot_id, indexed=indexed, mount_id=mount_id)
         return checkpoints.encode_json(point)
 
     def _write_recovery_point(self, offset: int, *, durable: bool, indexed: checkpoints.Indexed | None = None) -> None:
-        self._store.replace(names.RECOVERY_POINT, self._encode_point(offset, indexed), durable=durable)
+        self._store.replace(names.RECOVERY_POINT, self._encode_recovery_point(offset, indexed), durable=durable)
         self.recovery_point = offset
 
-    def cut(self, end: int) -> None:
+    def on_truncated(self, end: int) -> None:
         """Take note that the log ends at ``end`` now: records appended after the cut are not on the device yet.
 
         Raises ``StorageError``: a synced end that is too high must not stay in its file.
@@ -264,26 +264,26 @@ class Durability:
         if self.doubt is not None:
             self.doubt = (self.doubt[0], min(self.doubt[1], end)) if self.doubt[0] < end else None
         if self.saved_end > end:
-            self.lower_saved_end(end)
+            self.lower_saved_synced_end(end)
 
-    def lower_saved_end(self, end: int) -> None:
+    def lower_saved_synced_end(self, end: int) -> None:
         """To be called before a cut: a log that ends below ``synced-end`` is damaged. Raises ``StorageError``."""
         # Also if the file is low enough: an earlier process may have lowered it, and died before the sync.
         if self.saved_end >= 0:
-            self._save_end(min(end, self.saved_end))
+            self._write_synced_end(min(end, self.saved_end))
 
-    def raise_saved_end(self) -> None:
+    def advance_saved_synced_end(self) -> None:
         """Raise ``synced-end`` to the offset up to which the segments are on the device now."""
         certain = min(self.stored_end, self.doubt[0]) if self.doubt is not None else self.stored_end
         if certain <= self.saved_end:
             return
         try:
-            self._save_end(certain)
+            self._write_synced_end(certain)
         except StorageError as error:
             # If the synced end is too low, the next start only writes some bytes again without need.
             self._store.warn(str(error))
 
-    def _save_end(self, end: int) -> None:
+    def _write_synced_end(self, end: int) -> None:
         # In place, like the state file. A power cut may bring back a lower offset, but must not bring back a higher.
         fd = self._store.open_write(names.SYNCED_END, create=self.saved_end < 0)
         try:
@@ -296,12 +296,12 @@ class Durability:
 
     # Doubt
 
-    def confirm_no_doubt(self) -> None:
+    def unconfirm_in_doubt_range(self) -> None:
         """Confirm nothing that is in doubt: the log begins to answer for what is on the device (flush=ack)."""
         if self.doubt is not None:
             self.synced_end = self.stored_end = min(self.stored_end, self.doubt[0])
 
-    def dispel(self, segments: Segments) -> None:
+    def rewrite_in_doubt_range(self, segments: Segments) -> None:
         """Write the bytes in doubt again, so that the next sync covers them.
 
         Raises ``StorageError``; the doubt then stays.
@@ -314,32 +314,32 @@ class Durability:
             segment: Segment = by_base.peekitem(number)[1]
             if segment.base >= end:
                 break
-            found = segment.locate(begin) if begin > segment.base else (0, None)
+            found = segment.locate_batch(begin) if begin > segment.base else (0, None)
             if found is not None:
-                write_again(segment, names.LOG, found[0])
+                rewrite_for_next_sync(segment, names.LOG, found[0])
             if segment is not segments.active:
                 # The active segment's indexes are not synced before it is sealed.
-                write_again(segment, names.INDEX, 0)
-                write_again(segment, names.TIME_INDEX, 0)
-                segments.note_written(segment)
+                rewrite_for_next_sync(segment, names.INDEX, 0)
+                rewrite_for_next_sync(segment, names.TIME_INDEX, 0)
+                segments.mark_unsynced(segment)
         self.doubt = None
 
     # Failure
 
     @property
-    def lost(self) -> bool:
+    def is_permanently_fenced(self) -> bool:
         """Whether the log is fenced for good. After a lack of descriptors the next start can use it."""
         return self.failed is not None and not is_out_of_files(self.failed)
 
-    def fail(self, error: StorageError) -> None:
+    def fence_log(self, error: StorageError) -> None:
         """Fence the log in memory: only a new start can bring files and memory together again."""
         self.failed = self.failed or error
 
-    def fail_sync(self, error: StorageError) -> None:
-        """Fence the log, here and for later starts: see ``Log.note_sync_failed``."""
-        if self.lost:
+    def fence_after_failed_sync(self, error: StorageError) -> None:
+        """Fence the log, here and for later starts: see ``Log.on_sync_failed``."""
+        if self.is_permanently_fenced:
             return
-        self.fail(error)
+        self.fence_log(error)
         # If the sync of an accept-cut fails, the marker stays: the next attempt must keep as much as this one.
         if is_out_of_files(error) or self._store.files.exists(self._store.path(names.FAILED)):
             return
@@ -353,12 +353,12 @@ class Durability:
         marker = checkpoints.Failure(cause=str(error), synced_end=end, boot_id=self._boot_id)
         try:
             self._store.replace(names.FAILED, checkpoints.encode_json(marker), durable=False)
-            loop_guard.exempt(self._store.sync_names)
+            loop_guard.call_with_sync_allowed(self._store.sync_directory)
         except StorageError:
             pass  # the disk is failing; the marker may still be in the page cache, which survives this process
 
 
-def write_again(segment: Segment, suffix: str, position: int) -> None:
+def rewrite_for_next_sync(segment: Segment, suffix: str, position: int) -> None:
     """Make the next sync cover these bytes of a segment's file. Raises ``StorageError``."""
     store, name = segment.store, segment.name + suffix
     fd = store.open_write(name)

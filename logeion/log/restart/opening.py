@@ -6,11 +6,11 @@ from typing import NamedTuple
 
 from logeion.wire.errors import MalformedError, StorageError
 
-from ..checks.survey import Hole, Survey, damage_at_start
+from ..checks.survey import Hole, Survey, find_damage_at_startup
 from ..config import LogConfig
 from ..disk import redo, tier_file
 from ..disk.files import Entry, Files
-from ..disk.store import DamageError, Store, failed
+from ..disk.store import DamageError, Store, wrap_os_error
 from ..formats import checkpoints, names
 from ..formats.epochs import EpochCache
 from .recovery import Recovered, Recovery
@@ -41,7 +41,7 @@ def recover(
     if store.is_new:
         # Only now: another process may have made a log here before this one got the lock.
         store.is_blank = [entry.name for entry in store.list()] == [names.LOCK]
-    failure = _failure(store)
+    failure = _read_sync_failure(store)
     if failure is not None and not accept_cut:
         path = store.path(names.FAILED)
         raise StorageError(
@@ -54,15 +54,15 @@ def recover(
     try:
         boot_id = store.files.boot_id()
     except OSError as error:
-        raise failed(error, "read the boot id for", store.directory) from error
-    _refuse_marked(store)
+        raise wrap_os_error(error, "read the boot id for", store.directory) from error
+    _raise_if_marked_damaged(store)
     tier = tier_file.finish_reset(store, tier_file.read(store))
     links, listed = _apply_journal(store, config, journals, failure, replicated=replicated)
     if failure is None and has_zeroed_tail(store, config, listed):
         mark_mount_lost(store)
         links, listed = _apply_journal(store, config, journals, failure, replicated=replicated)
-    failure = failure and _failure(store)
-    if replicated and failure is None and not store.is_blank and (damage := damage_at_start(store, config)):
+    failure = failure and _read_sync_failure(store)
+    if replicated and failure is None and not store.is_blank and (damage := find_damage_at_startup(store, config)):
         raise DamageError(store.path(damage), store.directory)
     recovery = Recovery(store, config, boot_id=boot_id, now_ms=now_ms, replicated=replicated)
     found = recovery.run(listed, tier, tiered=tiered, sync_failed=failure is not None)
@@ -73,13 +73,13 @@ def recover(
     return Opened(found, boot_id, failure, links)
 
 
-def has_to_be_checked(files: Files, directory: str) -> bool:
+def needs_slow_recovery(files: Files, directory: str) -> bool:
     """Whether opening this log takes long, because much of its data is read: the log was in use when the host crashed
     or its volume was lost, or Logeion has never opened it."""
     store = Store(files, directory)
     try:
-        point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
-        if not store.has_lost_cache(point):
+        point = store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
+        if not store.has_lost_page_cache(point):
             return False
         return files.exists(directory) and not files.exists(store.path(names.CLEAN_SHUTDOWN))
     except (OSError, StorageError):
@@ -93,7 +93,7 @@ def is_young(files: Files, directory: str) -> bool:
     try:
         if not files.exists(directory):
             return True
-        point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
+        point = store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
         if point is None or point.offset or (point.boot_id, point.mount_id) != (files.boot_id(), store.mount_id()):
             return False
     except (OSError, StorageError):
@@ -102,17 +102,17 @@ def is_young(files: Files, directory: str) -> bool:
     return not any(files.exists(store.path(name)) for name in history)
 
 
-def was_appending(files: Files, directory: str) -> bool:
+def crashed_while_appending(files: Files, directory: str) -> bool:
     """Whether this log was in a journal when its process crashed, and had no other change under way. Its end is then
     likely to be in the page cache. Unless such a log is damaged, it opens without a sync."""
     store = Store(files, directory)
     try:
-        point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
+        point = store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
         if point is None or (point.boot_id, point.mount_id) != (files.boot_id(), store.mount_id()):
             return False
         listed = store.list()
-        state = store.decoded(names.STATE, checkpoints.State.decode)
-        epochs = store.decoded(names.EPOCHS, EpochCache.decode)
+        state = store.read_decoded(names.STATE, checkpoints.State.decode)
+        epochs = store.read_decoded(names.EPOCHS, EpochCache.decode)
     except (OSError, StorageError):
         return False
     if state is None or epochs is None or epochs.epoch_at(state.high_watermark - 1) != epochs.latest:
@@ -121,7 +121,7 @@ def was_appending(files: Files, directory: str) -> bool:
     if any(entry.name.endswith(unfinished) for entry in listed):
         return False
     segments = [entry.name for entry in listed if entry.name.endswith(names.LOG)]
-    linked = {names.stem(link.segment) + names.LOG for link in redo.links_among(listed)}
+    linked = {names.segment_stem(link.segment) + names.LOG for link in redo.parse_journal_links(listed)}
     return bool(linked) and linked == set(segments[-1:])
 
 
@@ -133,28 +133,28 @@ def _apply_journal(
     After a crash of the process that sync is shared.
     """
     listed = store.list()
-    links = redo.links_among(listed)
+    links = redo.parse_journal_links(listed)
     if not links:
         return [], listed
-    sync = failure is not None or has_to_be_checked(store.files, store.directory)
-    applied = redo.apply(store, links, journals, sync=sync, whole=failure is None, listed=listed)
+    sync = failure is not None or needs_slow_recovery(store.files, store.directory)
+    applied = redo.apply_journal_entries(store, links, journals, sync=sync, whole=failure is None, listed=listed)
     if not applied.synced:
         return links, store.list() if applied.grown else listed
-    redo.save_end(store, applied)
+    redo.save_synced_end(store, applied)
     if not replicated:
         # Recovery would take a hole for a torn write, and cut off the acknowledged records behind it.
         survey = Survey(store, config)
         holes = (
             damage
-            for damage in survey.walk(survey.recovery_point)
+            for damage in survey.walk_batches_and_holes(survey.recovery_point)
             if isinstance(damage, Hole) and damage.start < applied.end
         )
         if (hole := next(holes, None)) is not None:
             if failure is None:
                 raise DamageError(store.path(str(hole)), store.directory)
             # An operator has asked for a cut, but could not know of this one. The journal has the records behind it.
-            store.keep([link.name for link in links], store.directory + names.CUT)
-    redo.remove(store, links)
+            store.hard_link_into([link.name for link in links], store.directory + names.CUT)
+    redo.remove_journal_links(store, links)
     return [], store.list()
 
 
@@ -167,12 +167,12 @@ def make_directory(store: Store, create: bool = True) -> None:
     try:
         store.files.mkdir(store.directory)
     except OSError as error:
-        raise failed(error, "make", store.directory) from error
+        raise wrap_os_error(error, "make", store.directory) from error
     # The first sync of the log makes the directory durable, and all that is in it.
     store.is_new = store.names_dirty = True
 
 
-def take_lock(store: Store) -> int:
+def lock_directory(store: Store) -> int:
     """The lock of this directory. Raises ``StorageError``."""
     path = store.path(names.LOCK)
     try:
@@ -180,22 +180,22 @@ def take_lock(store: Store) -> int:
     except BlockingIOError as error:
         raise StorageError(f"{store.directory} is in use by another process, which has locked {path}", path) from error
     except OSError as error:
-        raise failed(error, "lock", path) from error
+        raise wrap_os_error(error, "lock", path) from error
 
 
-def _refuse_marked(store: Store) -> None:
+def _raise_if_marked_damaged(store: Store) -> None:
     mark = store.read(names.DAMAGED, checkpoints.LIMIT)
     if mark is not None:
         cause = mark.decode(errors="replace").strip()
         raise DamageError(f"{store.directory} waits for its repair: {cause}", store.path(names.DAMAGED))
 
 
-def _failure(store: Store) -> checkpoints.Failure | None:
+def _read_sync_failure(store: Store) -> checkpoints.Failure | None:
     data = store.read(names.FAILED, checkpoints.LIMIT)
     return None if data is None else checkpoints.decode_failure(data)
 
 
-def topic_id_in(files: Files, directory: str) -> str | None:
+def read_topic_id(files: Files, directory: str) -> str | None:
     """The id of the topic whose log lies in this directory; None if that cannot be read."""
     try:
         return checkpoints.decode_topic_id(files.read_file(f"{directory}/{names.METADATA}", checkpoints.LIMIT))

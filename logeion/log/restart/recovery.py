@@ -31,7 +31,7 @@ from ..config import LogConfig
 from ..disk import tier_file
 from ..disk.files import Entry
 from ..disk.segment import Segment
-from ..disk.store import DamageError, Store, T, failed
+from ..disk.store import DamageError, Store, T, wrap_os_error
 from ..disk.swap import finish_swap
 from ..disk.walk import Walk
 from ..formats import checkpoints, names, txn_index
@@ -39,9 +39,9 @@ from ..formats import index as indexes
 from ..formats.epochs import EpochCache
 from ..formats.tier_state import TierState
 from .durability import NEXT_POINT
-from .replay import Replayed, replay
-from .snapshots import drop_merged
-from .tier import restore_snapshot, sound_snapshot, with_remote_epochs
+from .replay import Replayed, replay_producer_state
+from .snapshots import drop_orphaned_snapshots
+from .tier import read_valid_snapshot, restore_snapshot, with_remote_epochs
 
 
 @dataclass
@@ -102,7 +102,7 @@ class _Stop:
         return (self.host_crash or self.sync_failed) and not self.clean
 
     @property
-    def check_from(self) -> int:
+    def crc_check_start(self) -> int:
         """The offset from which on CRCs are checked if pages may be lost."""
         return self.trusted if self.host_crash else max(self.trusted, self.saved_end)
 
@@ -132,24 +132,26 @@ class Recovery:
 
         ``tiered``: the metadata says so. That counts only if the log's own files are lost.
         """
-        listing = self._finish_interrupted(listed)
-        state = self._state()
+        listing = self._finish_interrupted_swaps(listed)
+        state = self._read_partition_state()
         segments, log_start, floor = self._find_segments(listing, state, tier, tiered=tiered)
         committed = state.high_watermark if state else 0
-        stop = self._read_stop(segments, committed, sync_failed=sync_failed)
-        end = self._find_end(segments, listing, stop)
-        snapshots = self._sound_snapshots(listing, stop, end)
-        epochs = self._epochs(segments, end, max(stop.trusted, floor) if stop.host_crash and not stop.clean else None)
+        stop = self._read_shutdown_state(segments, committed, sync_failed=sync_failed)
+        end = self._recover_log_end(segments, listing, stop)
+        snapshots = self._prune_invalid_snapshots(listing, stop, end)
+        epochs = self._recover_epoch_cache(
+            segments, end, max(stop.trusted, floor) if stop.host_crash and not stop.clean else None
+        )
         if tier is not None:
             epochs = with_remote_epochs(epochs, tier, log_start)
             restore_snapshot(self._store, tier, segments.peekitem(0)[0], snapshots)
         drafted = NEXT_POINT in listing.leftovers
-        trusted = self._aborts_end(segments, stop, end) if stop.may_have_lost_pages or drafted else end
-        replayed = replay(self._store, segments, snapshots, end, committed, self._now_ms, trusted)
+        trusted = self._trusted_txn_index_end(segments, stop, end) if stop.may_have_lost_pages or drafted else end
+        replayed = replay_producer_state(self._store, segments, snapshots, end, committed, self._now_ms, trusted)
         if drafted:
             self._store.unlink(NEXT_POINT)
         # A crash in a compaction leaves such snapshots, as earlier releases did.
-        drop_merged(self._store, snapshots, segments)
+        drop_orphaned_snapshots(self._store, snapshots, segments)
         return Recovered(
             segments=segments,
             next_offset=end,
@@ -163,7 +165,7 @@ class Recovery:
             point_is_stale=stop.point is not None
             and (stop.trusted > end or self._store.mount_id() not in ("", stop.point.mount_id)),
             saved_end=stop.saved_end,
-            certain=_doubt_begins(segments, stop, end),
+            certain=_first_in_doubt_offset(segments, stop, end),
             replayed=replayed,
             floor=floor,
             tier=tier or TierState(),
@@ -171,14 +173,14 @@ class Recovery:
 
     # The steps -------------------------------------------------------------------------------------------------------
 
-    def _finish_interrupted(self, listed: list[Entry]) -> _Listing:
+    def _finish_interrupted_swaps(self, listed: list[Entry]) -> _Listing:
         """Finish the swaps of a compaction, and remove temporary files. Returns what the directory has then."""
         store = self._store
-        listing = self._look(listed)
+        listing = self._classify_files(listed)
         if listing.swaps:
             for base in listing.swaps:
                 finish_swap(store, base)
-            listing = self._look(store.list())
+            listing = self._classify_files(store.list())
         for name in listing.leftovers:
             if name != NEXT_POINT:  # it stays until the aborted transactions are written again
                 store.unlink(name)
@@ -189,11 +191,11 @@ class Recovery:
     ) -> tuple[SortedDict[int, Segment], int, int]:
         """The segments, the log start and the floor. A log without a segment gets an empty one."""
         store = self._store
-        start_checkpoint = self._log_start()
-        starts = tier_file.starts(tier, state)
+        start_checkpoint = self._read_log_start()
+        starts = tier_file.log_start_and_floor(tier, state)
         if starts is not None:
-            self._drop_below(listing, starts[1])
-        segments = self._segments(listing)
+            self._delete_below_floor(listing, starts[1])
+        segments = self._load_segments(listing)
         if starts is None and state is None and segments and (tiered or store.files.exists(store.path(names.TIER))):
             starts = 0, segments.peekitem(0)[0]  # the store or the leader knows the log start
         if not segments:
@@ -203,12 +205,12 @@ class Recovery:
         first = segments.peekitem(0)[0]
         log_start, floor = starts or (max(first, start_checkpoint, state.log_start if state else 0), -1)
         if first > max(log_start, floor):
-            path = store.path(names.stem(max(log_start, floor)) + names.LOG)
+            path = store.path(names.segment_stem(max(log_start, floor)) + names.LOG)
             raise DamageError(f"{path} is missing, and the store may lack its records: restore it from a replica", path)
         return segments, log_start, floor
 
-    def _read_stop(self, segments: SortedDict[int, Segment], committed: int, *, sync_failed: bool) -> _Stop:
-        point, saved_end = self._recovery_point(), self._synced_end()
+    def _read_shutdown_state(self, segments: SortedDict[int, Segment], committed: int, *, sync_failed: bool) -> _Stop:
+        point, saved_end = self._read_recovery_point(), self._read_synced_end()
         rebooted = point is None or point.boot_id != self._boot_id
         # Only a sole replica with flush=ack commits nothing before its own sync.
         commits_synced = self._config.flush == "ack" and not self._replicated
@@ -217,13 +219,13 @@ class Recovery:
             trusted=point.offset if point is not None else segments.peekitem(0)[0],
             saved_end=saved_end,
             synced=max(saved_end, committed if commits_synced and not rebooted else 0),
-            clean=self._clean(segments.peekitem(-1)[1]),
-            host_crash=self._store.has_lost_cache(point),
+            clean=self._was_clean_shutdown(segments.peekitem(-1)[1]),
+            host_crash=self._store.has_lost_page_cache(point),
             rebooted=rebooted,
             sync_failed=sync_failed,
         )
 
-    def _find_end(self, segments: SortedDict[int, Segment], listing: _Listing, stop: _Stop) -> int:
+    def _recover_log_end(self, segments: SortedDict[int, Segment], listing: _Listing, stop: _Stop) -> int:
         """Truncate what a crash has torn, and open the last segment. Returns the log's end."""
         indexed = stop.point.indexed if stop.point is not None and not stop.sync_failed else None
         if indexed is not None and indexed.segment in segments:
@@ -232,7 +234,7 @@ class Recovery:
             if not stop.host_crash or segments.peekitem(-1)[0] < stop.trusted:
                 self._drop_failed_roll(segments)
             rolled = stop.point is not None or self._store.files.exists(self._store.path(names.ROLLED))
-            end = self._check_all(segments, stop, rolled=rolled)
+            end = self._check_suspect_segments(segments, stop, rolled=rolled)
         else:
             end = self._check_tail(segments, listing)
         last: Segment = segments.peekitem(-1)[1]
@@ -240,18 +242,18 @@ class Recovery:
             last.open_for_append()
         return end
 
-    def _sound_snapshots(self, listing: _Listing, stop: _Stop, end: int) -> list[int]:
+    def _prune_invalid_snapshots(self, listing: _Listing, stop: _Stop, end: int) -> list[int]:
         """Remove the producer snapshots that lie above the log's end, or that a crash has torn. Returns the others."""
         kept = []
         for offset in listing.snapshots:
             suspect = stop.may_have_lost_pages and offset >= stop.trusted
-            if offset > end or (suspect and not sound_snapshot(self._store, offset)):
-                self._store.unlink(names.stem(offset) + names.SNAPSHOT)
+            if offset > end or (suspect and not read_valid_snapshot(self._store, offset)):
+                self._store.unlink(names.segment_stem(offset) + names.SNAPSHOT)
             else:
                 kept.append(offset)
         return kept
 
-    def _aborts_end(self, segments: SortedDict[int, Segment], stop: _Stop, end: int) -> int:
+    def _trusted_txn_index_end(self, segments: SortedDict[int, Segment], stop: _Stop, end: int) -> int:
         """The offset up to which the indexes of aborted transactions can be trusted: see ``transactions/aborts.py``."""
         suspects = segments.values()[max(segments.bisect_left(stop.trusted) - 1, 0) :]
         has_index = any(segment.abort_count is not None for segment in suspects)
@@ -264,16 +266,16 @@ class Recovery:
 
     # The directory -------------------------------------------------------------------------------------------------
 
-    def _look(self, listed: list[Entry]) -> _Listing:
+    def _classify_files(self, listed: list[Entry]) -> _Listing:
         listing = _Listing()
         swapping: list[tuple[int, str]] = []
         for entry in listed:
             name = entry.name
             if name in names.SINGLE:
                 continue
-            parts = names.parse(name)
+            parts = names.parse_segment_name(name)
             if parts is None:
-                self._single(name, listing)
+                self._classify_non_segment_file(name, listing)
                 continue
             if not entry.regular:
                 path = self._store.path(name)
@@ -293,11 +295,11 @@ class Recovery:
         listing.leftovers += [name for base, name in swapping if base not in listing.swaps]
         return listing
 
-    def _single(self, name: str, listing: _Listing) -> None:
+    def _classify_non_segment_file(self, name: str, listing: _Listing) -> None:
         path = self._store.path(name)
-        if names.is_known(name):
+        if names.is_known_file(name):
             return
-        if name == names.UNCOMPARED or names.is_known(name.removesuffix(names.TEMPORARY)):
+        if name == names.UNCOMPARED or names.is_known_file(name.removesuffix(names.TEMPORARY)):
             listing.leftovers.append(name)
         elif names.looks_like_segment(name):
             raise StorageError(
@@ -308,20 +310,20 @@ class Recovery:
         else:
             self._store.warn(f"foreign file {path} is ignored")
 
-    def _drop_below(self, listing: _Listing, floor: int) -> None:
+    def _delete_below_floor(self, listing: _Listing, floor: int) -> None:
         """Remove what local retention has given up. A power cut may have brought it back, even torn."""
         for base in [base for base in listing.segments if base < floor]:
             for kind in listing.segments.pop(base):
-                self._store.unlink(names.stem(base) + kind)
+                self._store.unlink(names.segment_stem(base) + kind)
         while listing.snapshots and listing.snapshots[0] < floor:
-            self._store.unlink(names.stem(listing.snapshots.pop(0)) + names.SNAPSHOT)
+            self._store.unlink(names.segment_stem(listing.snapshots.pop(0)) + names.SNAPSHOT)
 
-    def _segments(self, listing: _Listing) -> SortedDict[int, Segment]:
+    def _load_segments(self, listing: _Listing) -> SortedDict[int, Segment]:
         segments: SortedDict[int, Segment] = SortedDict()
         for base, sizes in listing.segments.items():
             if names.LOG not in sizes:
                 for kind in sizes:
-                    self._store.unlink(names.stem(base) + kind)
+                    self._store.unlink(names.segment_stem(base) + kind)
                 continue
             segments[base] = Segment(
                 self._store,
@@ -335,12 +337,12 @@ class Recovery:
             elif names.INDEX not in sizes:
                 # The index of aborted transactions may have been deleted with the others. A replay writes it again.
                 while listing.snapshots and listing.snapshots[-1] > base:
-                    self._store.unlink(names.stem(listing.snapshots.pop()) + names.SNAPSHOT)
+                    self._store.unlink(names.segment_stem(listing.snapshots.pop()) + names.SNAPSHOT)
         return segments
 
     # Small files -----------------------------------------------------------------------------------------------------
 
-    def _log_start(self) -> int:
+    def _read_log_start(self) -> int:
         data = self._store.read(names.LOG_START, checkpoints.LIMIT)
         if data is None:
             return 0
@@ -352,7 +354,7 @@ class Recovery:
                 f"{path}: {error}; only this file says which records were deleted: replace this replica", path
             ) from None
 
-    def _overwritten(self, name: str, decode: Callable[[bytes], T], instead: str) -> T | None:
+    def _read_unsynced_checkpoint(self, name: str, decode: Callable[[bytes], T], instead: str) -> T | None:
         """What a file says that is written in place without a sync; None if it is missing, empty or torn."""
         data = self._store.read(name, checkpoints.LIMIT)
         try:
@@ -361,14 +363,18 @@ class Recovery:
             self._store.warn(f"{self._store.path(name)}: {error}; {instead}")
             return None
 
-    def _state(self) -> checkpoints.State | None:
-        return self._overwritten(names.STATE, checkpoints.State.decode, "the high watermark will be determined again")
+    def _read_partition_state(self) -> checkpoints.State | None:
+        return self._read_unsynced_checkpoint(
+            names.STATE, checkpoints.State.decode, "the high watermark will be determined again"
+        )
 
-    def _synced_end(self) -> int:
-        end = self._overwritten(names.SYNCED_END, checkpoints.decode_synced_end, "the recovery point is used instead")
+    def _read_synced_end(self) -> int:
+        end = self._read_unsynced_checkpoint(
+            names.SYNCED_END, checkpoints.decode_synced_end, "the recovery point is used instead"
+        )
         return -1 if end is None else end
 
-    def _recovery_point(self) -> checkpoints.RecoveryPoint | None:
+    def _read_recovery_point(self) -> checkpoints.RecoveryPoint | None:
         data = self._store.read(names.RECOVERY_POINT, checkpoints.LIMIT)
         if data is None:
             return None
@@ -378,29 +384,29 @@ class Recovery:
             self._store.warn(f"{self._store.path(names.RECOVERY_POINT)}: {error}; the whole log is checked instead")
             return None
 
-    def _clean(self, last: Segment) -> bool:
-        marker = self._store.decoded(names.CLEAN_SHUTDOWN, checkpoints.decode_clean_shutdown)
+    def _was_clean_shutdown(self, last: Segment) -> bool:
+        marker = self._store.read_decoded(names.CLEAN_SHUTDOWN, checkpoints.decode_clean_shutdown)
         return marker is not None and marker.segment == last.base and marker.size == last.size
 
     # Segments --------------------------------------------------------------------------------------------------------
 
-    def _note_batch(self, header: BatchHeader) -> None:
+    def _track_epoch_and_marker(self, header: BatchHeader) -> None:
         self._saw_marker |= header.is_control
         if not self._epochs_seen or self._epochs_seen[-1][0] != header.leader_epoch:
             self._epochs_seen.append((header.leader_epoch, header.base_offset))
 
-    def _check_all(self, segments: SortedDict[int, Segment], stop: _Stop, *, rolled: bool) -> int:
+    def _check_suspect_segments(self, segments: SortedDict[int, Segment], stop: _Stop, *, rolled: bool) -> int:
         """Check every suspect CRC, after a host crash or a failed sync; returns the end of the intact log.
 
         ``rolled``: above the recovery point segments follow each other without a gap, because compaction stays below
         it. A gap then means that data is lost.
         """
-        first = max(segments.bisect_right(stop.check_from) - 1, 0)
+        first = max(segments.bisect_right(stop.crc_check_start) - 1, 0)
         suspects = list(segments.values())[first:]
         end: int = suspects[0].base
         for number, segment in enumerate(suspects):
             if number and (segment.base != end if rolled else segment.base < end):
-                self._drop(segments, suspects[number:])
+                self._delete_segments(segments, suspects[number:])
                 return end
             if not (segment.size or segment.index_count or segment.time_count):
                 # Mostly a new log: the segment and its indexes are empty, so there is nothing to check.
@@ -408,9 +414,9 @@ class Recovery:
                 continue
             walk = segment.rebuild_indexes(
                 self._config.index_interval_bytes,
-                check_from=stop.check_from,
+                check_from=stop.crc_check_start,
                 is_damage=partial(self._is_damage, stop, segment),
-                on_batch=self._note_batch,
+                on_batch=self._track_epoch_and_marker,
             )
             end = walk.next_offset
             if walk.fault or walk.position < segment.size:
@@ -422,14 +428,14 @@ class Recovery:
                         "restore the file from a replica",
                         path,
                     )
-                self._cut(segment, walk)
-                self._drop(segments, suspects[number + 1 :])
+                self._truncate_torn_tail(segment, walk)
+                self._delete_segments(segments, suspects[number + 1 :])
                 return end
         return end
 
     def _is_damage(self, stop: _Stop, segment: Segment, walk: Walk) -> bool:
         """Whether this walk has ended at a fault that lost pages do not explain."""
-        if not walk.fault or walk.next_offset < stop.check_from:
+        if not walk.fault or walk.next_offset < stop.crc_check_start:
             return bool(walk.fault)
         # After a failed sync, an operator has accepted the cut.
         if stop.sync_failed or walk.next_offset >= stop.synced:
@@ -454,12 +460,12 @@ class Recovery:
                 )
         self._drop_failed_roll(segments)
         last: Segment = segments.peekitem(-1)[1]
-        walk = walk_tail(self._store, last, self._note_batch)
+        walk = walk_tail(self._store, last, self._track_epoch_and_marker)
         if walk is None:
             self._store.warn(
                 f"{self._store.path(last.name + names.INDEX)} does not match the log; the index was written again"
             )
-            walk = last.rebuild_indexes(self._config.index_interval_bytes, on_batch=self._note_batch)
+            walk = last.rebuild_indexes(self._config.index_interval_bytes, on_batch=self._track_epoch_and_marker)
         if walk.fault and walk.fault != "torn":
             path = self._store.path(last.name + names.LOG)
             raise DamageError(
@@ -468,7 +474,7 @@ class Recovery:
                 path,
             )
         if walk.position < last.size:
-            self._cut(last, walk)
+            self._truncate_torn_tail(last, walk)
         return walk.next_offset
 
     def _drop_failed_roll(self, segments: SortedDict[int, Segment]) -> None:
@@ -477,17 +483,17 @@ class Recovery:
         if not last.size and len(segments) > 1:
             tail = walk_tail(self._store, segments.peekitem(-2)[1], lambda header: None)
             if tail is not None and tail.next_offset > last.base:
-                self._drop(segments, [last])
+                self._delete_segments(segments, [last])
 
-    def _cut(self, segment: Segment, walk: Walk) -> None:
+    def _truncate_torn_tail(self, segment: Segment, walk: Walk) -> None:
         """Cut the bytes after the last good batch off the segment, in place: no reader has seen them."""
         was_open = segment.fd >= 0
         if not was_open:
             segment.open_for_append()
-        self._store.cut(segment.fd, segment.name + names.LOG, walk.position)
+        self._store.truncate(segment.fd, segment.name + names.LOG, walk.position)
         segment.size = walk.position
 
-    def _drop(self, segments: SortedDict[int, Segment], doomed: list[Segment]) -> None:
+    def _delete_segments(self, segments: SortedDict[int, Segment], doomed: list[Segment]) -> None:
         for segment in reversed(doomed):
             segment.close()
             for suffix in names.ALL_SEGMENT_FILES:
@@ -496,7 +502,9 @@ class Recovery:
 
     # Caches ----------------------------------------------------------------------------------------------------------
 
-    def _epochs(self, segments: SortedDict[int, Segment], next_offset: int, suspect_from: int | None) -> EpochCache:
+    def _recover_epoch_cache(
+        self, segments: SortedDict[int, Segment], next_offset: int, suspect_from: int | None
+    ) -> EpochCache:
         data = self._store.read(names.EPOCHS, 1 << 24)
         try:
             cache = EpochCache.decode(data) if data is not None else EpochCache()
@@ -512,7 +520,7 @@ class Recovery:
             known &= start >= suspect_from or epoch <= cache.latest
         if not known and segments.peekitem(-1)[1].size + len(segments) > 1:
             for segment in segments.values():
-                for _position, header in segment.walk(0):
+                for _position, header in segment.walk_batches(0):
                     if header.leader_epoch > cache.latest:
                         cache.assign(header.leader_epoch, header.base_offset)
         cache.truncate_end(next_offset if suspect_from is None else min(suspect_from, next_offset))
@@ -522,7 +530,7 @@ class Recovery:
         return cache
 
 
-def _doubt_begins(segments: SortedDict[int, Segment], stop: _Stop, end: int) -> int:
+def _first_in_doubt_offset(segments: SortedDict[int, Segment], stop: _Stop, end: int) -> int:
     """See ``Recovered.certain``."""
     certain = end
     # Another mount id does not end the doubt: the log may have been copied here, and not be synced.
@@ -546,26 +554,26 @@ def walk_tail(store: Store, last: Segment, on_batch: Callable[[BatchHeader], Non
     try:
         if last.index_count:
             size = indexes.OFFSET_ENTRY.size
-            with last.reading(names.INDEX) as fd:
+            with last.open_for_reading(names.INDEX) as fd:
                 data = store.files.read_exactly(fd, size, (last.index_count - 1) * size)
             relative, position = indexes.OFFSET_ENTRY.unpack(data)
             if position >= last.size:
                 return None
-        indexed = last.newest()
+        indexed = last.max_timestamp_and_offset()
     except (OSError, StorageError, struct.error):
         return None
     since = 0
-    with last.reading() as fd:
+    with last.open_for_reading() as fd:
         walk = Walk(store.files, fd, position, last.size, next_offset=last.base)
         try:
             for at, header in walk:
                 if at == position and relative >= 0 and header.last_offset - last.base != relative:
                     return None
                 on_batch(header)
-                last.note_newest(header.max_timestamp, header.last_offset)
+                last.update_max_timestamp(header.max_timestamp, header.last_offset)
                 since += header.size
         except OSError as error:
-            raise failed(error, "read", store.path(last.name + names.LOG)) from error
+            raise wrap_os_error(error, "read", store.path(last.name + names.LOG)) from error
     if walk.fault and walk.position == position and relative >= 0:
         return None
     if indexed[0] >= 0 and indexed[1] >= walk.next_offset:

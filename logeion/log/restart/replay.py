@@ -49,64 +49,70 @@ class ProducerStateManager:
         self.snapshots: Snapshots = Snapshots(segments.store, snapshots, batches, recovery_point, now_ms)
         self._in_steps = False
 
-    def write_in_steps(self) -> None:
-        """From now on, leave large snapshots pending for a caller of ``Snapshots.write_piece``."""
+    def enable_chunked_snapshots(self) -> None:
+        """From now on, leave large snapshots pending for a caller of ``Snapshots.write_next_chunk``."""
         self._in_steps = True
         segments = self._segments
-        if self._is_large() and self.snapshots.newest_up_to(segments.end) < segments.active.base:
+        if self._has_many_producers() and self.snapshots.newest_up_to(segments.end) < segments.active.base:
             # The last roll's snapshot was not finished. Retention would remove the batches that it stands for.
-            self.snapshots.begin(segments.end, self.producers.snapshot_pieces())
+            self.snapshots.queue_snapshot(segments.end, self.producers.encode_snapshot_chunks())
 
-    def write_at_once(self) -> None:
-        """Undo ``write_in_steps``, and give up the pending snapshots."""
+    def disable_chunked_snapshots(self) -> None:
+        """Undo ``enable_chunked_snapshots``, and give up the pending snapshots."""
         self._in_steps = False
-        self.snapshots.give_up()
+        self.snapshots.cancel_pending()
 
-    def _is_large(self) -> bool:
+    def _has_many_producers(self) -> bool:
         return len(self.producers) > producer_snapshot.PIECE_PRODUCERS
 
     def write_snapshot(self, offset: int) -> None:
         """Write the producers' state as of this offset, without a sync. Raises ``StorageError``."""
-        self.aborts.drop_surplus(self._segments.active)
-        if self._in_steps and (self._is_large() or self.snapshots.pending):
-            self.snapshots.begin(offset, self.producers.snapshot_pieces())
+        self.aborts.drop_unconfirmed_entries(self._segments.active)
+        if self._in_steps and (self._has_many_producers() or self.snapshots.pending):
+            self.snapshots.queue_snapshot(offset, self.producers.encode_snapshot_chunks())
         else:
             self.snapshots.write(offset, self.producers.encode_snapshot(), self._segments.by_base)
 
-    def prepare_point(self, before: int, offset: int) -> PointPlan:
+    def prepare_recovery_point(self, before: int, offset: int) -> PointPlan:
         """Prepare the recovery point's rise from ``before`` to ``offset``, without a sync. Raises ``StorageError``."""
         by_base, store = self._segments.by_base, self._segments.store
         segment: Segment = by_base.peekitem(max(by_base.bisect_right(offset) - 1, 0))[1]
         if offset == self._segments.end:
             # A start does not check a segment that ends at the point. So a roll there must find nothing to write.
             segment.seal()
-        indexed, indexes = segment.indexed_below(offset), list[str]()
+        indexed, indexes = segment.summarize_indexes_below(offset), list[str]()
         if offset > segment.base:
             counts = {names.INDEX: segment.index_count, names.TIME_INDEX: segment.time_count}
             indexes = [segment.name + suffix for suffix, count in counts.items() if count]
         aborts = self.aborts.prepare_sync(before, offset)
-        newest = self.snapshots.keep_for_point(offset)
+        newest = self.snapshots.keep_for_recovery_point(offset)
         due = [
-            names.stem(at) + names.SNAPSHOT for at in self.snapshots.offsets if before <= at < newest or at == newest
+            names.segment_stem(at) + names.SNAPSHOT
+            for at in self.snapshots.offsets
+            if before <= at < newest or at == newest
         ]
         snapshots = [name for name in due if store.files.exists(store.path(name))]
         return PointPlan(
-            indexes, aborts + snapshots, indexed, partial(self._note_point, newest), self.aborts.note_sync_failed
+            indexes,
+            aborts + snapshots,
+            indexed,
+            partial(self._on_recovery_point_synced, newest),
+            self.aborts.on_sync_failed,
         )
 
-    def _note_point(self, snapshot: int) -> None:
-        self.aborts.note_synced()
-        self.snapshots.note_synced(snapshot)
+    def _on_recovery_point_synced(self, snapshot: int) -> None:
+        self.aborts.on_synced()
+        self.snapshots.on_synced(snapshot)
 
     def rebuild(self, high_watermark: int, now_ms: int) -> None:
         """Replay the log after a cut. Raises ``StorageError``."""
         segments = self._segments
-        self.producers, self.aborts, self.stability, _ = replay(
+        self.producers, self.aborts, self.stability, _ = replay_producer_state(
             segments.store, segments.by_base, self.snapshots.offsets, segments.end, high_watermark, now_ms, segments.end
         )
 
 
-def replay(
+def replay_producer_state(
     store: Store,
     segments: SortedDict[int, Segment],
     snapshots: list[int],
@@ -121,26 +127,30 @@ def replay(
     Snapshots that cannot be read are removed, from ``snapshots`` too. A producer that is found in a batch header counts
     as having appended now: the header says when the batch was made, not when it arrived.
     """
-    start, producers = _newest_snapshot(store, snapshots, min(trusted, end))
-    batches, ended = _apply(producers, _headers(segments, start, end), high_watermark, now_ms)
+    start, producers = _load_newest_snapshot(store, snapshots, min(trusted, end))
+    batches, ended = _replay_batches(producers, _batch_headers_between(segments, start, end), high_watermark, now_ms)
     aborts = Aborts(store, segments)
-    aborts.rewrite(start, [marker for marker in ended if not marker.commit])
+    aborts.rewrite_from(start, [marker for marker in ended if not marker.commit])
     # A snapshot does not name the transactions that ended just before it. A committed one may be read at once, as its
     # coordinator writes a lost marker again. An aborted one must wait: its entry is lost with its marker.
     stability = Stability()
-    stability.note([abort for abort in aborts.ending_from(high_watermark) if abort.last_offset < start], high_watermark)
-    stability.note(ended, high_watermark)
+    stability.add_ended_transactions(
+        [abort for abort in aborts.read_aborts_from(high_watermark) if abort.last_offset < start], high_watermark
+    )
+    stability.add_ended_transactions(ended, high_watermark)
     return Replayed(producers, aborts, stability, batches)
 
 
-def advance(producers: ProducerStates, segments: SortedDict[int, Segment], start: int, end: int, now_ms: int) -> None:
+def advance_producer_state(
+    producers: ProducerStates, segments: SortedDict[int, Segment], start: int, end: int, now_ms: int
+) -> None:
     """Bring the state as of ``start`` to ``end``, and change no file. Raises ``StorageError``."""
-    _apply(producers, _headers(segments, start, end), end, now_ms)
+    _replay_batches(producers, _batch_headers_between(segments, start, end), end, now_ms)
 
 
-def _newest_snapshot(store: Store, snapshots: list[int], end: int) -> tuple[int, ProducerStates]:
+def _load_newest_snapshot(store: Store, snapshots: list[int], end: int) -> tuple[int, ProducerStates]:
     for offset in sorted((snapshot for snapshot in snapshots if snapshot <= end), reverse=True):
-        name = names.stem(offset) + names.SNAPSHOT
+        name = names.segment_stem(offset) + names.SNAPSHOT
         try:
             return offset, ProducerStates.decode_snapshot(store.read(name, 1 << 30) or b"")
         except MalformedError:
@@ -149,19 +159,21 @@ def _newest_snapshot(store: Store, snapshots: list[int], end: int) -> tuple[int,
     return 0, ProducerStates()
 
 
-def _headers(segments: SortedDict[int, Segment], start: int, end: int) -> Iterator[tuple[Segment, int, BatchHeader]]:
+def _batch_headers_between(
+    segments: SortedDict[int, Segment], start: int, end: int
+) -> Iterator[tuple[Segment, int, BatchHeader]]:
     if start >= end:
         return
     for segment in list(segments.values())[max(segments.bisect_right(start) - 1, 0) :]:
-        found = segment.locate(start) if start > segment.base else (0, None)
-        for position, header in segment.walk(found[0]) if found is not None else ():
+        found = segment.locate_batch(start) if start > segment.base else (0, None)
+        for position, header in segment.walk_batches(found[0]) if found is not None else ():
             if header.base_offset >= end:
                 return
             if header.base_offset >= start:
                 yield segment, position, header
 
 
-def _apply(
+def _replay_batches(
     producers: ProducerStates, headers: Iterator[tuple[Segment, int, BatchHeader]], high_watermark: int, now_ms: int
 ) -> tuple[int, list[Ended]]:
     """Returns the number of batches, and the transactions that were aborted or end above the high watermark."""
@@ -170,9 +182,9 @@ def _apply(
     # Outside of transactions only the last batches of a producer count. The one that appended longest ago comes first.
     last: dict[int, deque[BatchHeader]] = {}
 
-    def catch_up(producer: int) -> None:
+    def apply_pending_batches(producer: int) -> None:
         for batch in last.pop(producer, ()):
-            producers.note(batch, batch.base_offset, now_ms)
+            producers.apply_batch(batch, batch.base_offset, now_ms)
 
     for segment, position, header in headers:
         batches += 1
@@ -183,13 +195,13 @@ def _apply(
             kept = last[producer] = last.pop(producer) if producer in last else deque(maxlen=REMEMBERED)
             kept.append(header)
             continue
-        catch_up(producer)
+        apply_pending_batches(producer)
         if not header.is_control:
-            producers.note(header, header.base_offset, now_ms)
+            producers.apply_batch(header, header.base_offset, now_ms)
             continue
-        done = producers.note_marker(header, segment.marker(position, header), header.base_offset, now_ms)
+        done = producers.apply_marker(header, segment.read_marker_at(position, header), header.base_offset, now_ms)
         if done is not None and (not done.commit or done.last_offset >= high_watermark):
             ended.append(done)
     for producer in list(last):
-        catch_up(producer)
+        apply_pending_batches(producer)
     return batches, ended

@@ -46,7 +46,7 @@ class Snapshots:
         self._batches, self._bytes = replayed, 0
         self._slow_from_ms = now_ms if replayed else now_ms + SLOW_MS
 
-    def is_due_after(self, batches: int, size: int, producers: int, now_ms: int) -> bool:
+    def count_append_and_check_due(self, batches: int, size: int, producers: int, now_ms: int) -> bool:
         """Count an append. Returns whether a snapshot is to be written now; then the count begins again."""
         self._batches += batches
         self._bytes += size
@@ -61,42 +61,42 @@ class Snapshots:
         """The offset of the newest snapshot at or below ``limit``; -1 without one."""
         return next((offset for offset in reversed(self.offsets) if offset <= limit), -1)
 
-    def keep_for_point(self, recovery_point: int) -> int:
+    def keep_for_recovery_point(self, recovery_point: int) -> int:
         """Keep the snapshot from which a start at this new recovery point replays. Returns its offset, or -1."""
         self._syncing = self.newest_up_to(recovery_point)
         return self._syncing
 
-    def note_synced(self, offset: int) -> None:
+    def on_synced(self, offset: int) -> None:
         """This snapshot is on the device, with its recovery point. The next write removes the one before it."""
         self._synced = offset
 
     def write(self, offset: int, data: bytes, bases: Container[int]) -> None:
         """Write a snapshot, and remove those that it makes needless. Raises ``StorageError``."""
-        self._store.replace(names.stem(offset) + names.SNAPSHOT, data, durable=False)
-        self._add(offset, bases)
+        self._store.replace(names.segment_stem(offset) + names.SNAPSHOT, data, durable=False)
+        self._register_and_prune(offset, bases)
 
     def sync(self, offset: int) -> None:
         """Sync the snapshot at this offset and its name, if there is one. Raises ``StorageError``."""
         if offset in self.offsets:
-            name = names.stem(offset) + names.SNAPSHOT
-            with self._store.reading(name) as fd:
+            name = names.segment_stem(offset) + names.SNAPSHOT
+            with self._store.open_for_reading(name) as fd:
                 self._store.sync(fd, name)
-            self._store.sync_names()
+            self._store.sync_directory()
 
-    def begin(self, offset: int, pieces: Iterator[tuple[int, bytes]]) -> None:
-        """Leave a snapshot to ``write_piece``. If too many wait, it takes the place of the newest."""
+    def queue_snapshot(self, offset: int, pieces: Iterator[tuple[int, bytes]]) -> None:
+        """Leave a snapshot to ``write_next_chunk``. If too many wait, it takes the place of the newest."""
         del self.pending[PENDING_MAX - 1 :]
         self.pending.append((offset, pieces))
 
-    def write_piece(self, bases: Container[int]) -> None:
+    def write_next_chunk(self, bases: Container[int]) -> None:
         """Take one step of the oldest pending snapshot. Raises ``StorageError``, and gives that snapshot up."""
         store, (offset, pieces) = self._store, self.pending[0]
-        name, piece = _unfinished(offset), next(pieces, None)
+        name, piece = _temporary_file_name(offset), next(pieces, None)
         try:
             if piece is None:
-                store.rename(name, names.stem(offset) + names.SNAPSHOT)
+                store.rename(name, names.segment_stem(offset) + names.SNAPSHOT)
                 del self.pending[0]
-                self._add(offset, bases)
+                self._register_and_prune(offset, bases)
             elif piece[1]:
                 fd = store.open_write(name, create=not store.files.exists(store.path(name)))
                 try:
@@ -104,17 +104,17 @@ class Snapshots:
                 finally:
                     store.files.close(fd)
         except StorageError:
-            self.give_up(offset, offset)
+            self.cancel_pending(offset, offset)
             raise
 
-    def give_up(self, first: int = 0, last: int = LONG_MAX) -> None:
+    def cancel_pending(self, first: int = 0, last: int = LONG_MAX) -> None:
         """Give up the pending snapshots with offsets in this range."""
         if self.pending and first <= self.pending[0][0] <= last:
             with suppress(StorageError):  # the next start removes the file
-                self._store.unlink(_unfinished(self.pending[0][0]))
+                self._store.unlink(_temporary_file_name(self.pending[0][0]))
         self.pending = [snapshot for snapshot in self.pending if not first <= snapshot[0] <= last]
 
-    def _add(self, offset: int, bases: Container[int]) -> None:
+    def _register_and_prune(self, offset: int, bases: Container[int]) -> None:
         if offset not in self.offsets:
             insort(self.offsets, offset)
         kept = (self._synced, self._syncing, self.offsets[-1])
@@ -128,29 +128,29 @@ class Snapshots:
         """Remove the snapshot at this offset, if there is one."""
         if offset in self.offsets:
             self.offsets.remove(offset)
-            self._remove(offset)
+            self._delete_file(offset)
 
     def drop_above(self, offset: int) -> None:
         """Remove all snapshots above this offset."""
-        self.give_up(first=offset + 1)
+        self.cancel_pending(first=offset + 1)
         while self.offsets and self.offsets[-1] > offset:
-            self._remove(self.offsets.pop())
+            self._delete_file(self.offsets.pop())
 
     def drop_through(self, offset: int) -> None:
         """Remove all snapshots at or below this offset."""
-        self.give_up(last=offset)
+        self.cancel_pending(last=offset)
         while self.offsets and self.offsets[0] <= offset:
-            self._remove(self.offsets.pop(0))
+            self._delete_file(self.offsets.pop(0))
 
-    def _remove(self, offset: int) -> None:
-        self._store.unlink(names.stem(offset) + names.SNAPSHOT)
-
-
-def _unfinished(offset: int) -> str:
-    return names.stem(offset) + names.SNAPSHOT + names.TEMPORARY
+    def _delete_file(self, offset: int) -> None:
+        self._store.unlink(names.segment_stem(offset) + names.SNAPSHOT)
 
 
-def drop_merged(store: Store, offsets: list[int], bases: SortedDict[int, Segment]) -> None:
+def _temporary_file_name(offset: int) -> str:
+    return names.segment_stem(offset) + names.SNAPSHOT + names.TEMPORARY
+
+
+def drop_orphaned_snapshots(store: Store, offsets: list[int], bases: SortedDict[int, Segment]) -> None:
     """Remove the snapshots at which no segment begins any more, from ``offsets`` too. Raises ``StorageError``.
 
     The newest one and those in the active segment stay, because a start replays from them. A truncation replays from
@@ -159,4 +159,4 @@ def drop_merged(store: Store, offsets: list[int], bases: SortedDict[int, Segment
     for offset in offsets[:-1]:
         if offset not in bases and offset < bases.peekitem(-1)[0]:
             offsets.remove(offset)
-            store.unlink(names.stem(offset) + names.SNAPSHOT)
+            store.unlink(names.segment_stem(offset) + names.SNAPSHOT)

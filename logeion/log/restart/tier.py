@@ -16,14 +16,14 @@ from ..formats import names, producer_snapshot
 from ..formats.epochs import EpochCache
 from ..formats.tier_state import LIMIT, TierState
 from ..transactions.producers import ProducerStates
-from .replay import advance
+from .replay import advance_producer_state
 
 
-def sound_snapshot(store: Store, offset: int) -> bytes:
+def read_valid_snapshot(store: Store, offset: int) -> bytes:
     """The snapshot file of this offset; empty if it is missing or damaged."""
-    data = store.read(names.stem(offset) + names.SNAPSHOT, LIMIT) or b""
+    data = store.read(names.segment_stem(offset) + names.SNAPSHOT, LIMIT) or b""
     try:
-        producer_snapshot.check(data)
+        producer_snapshot.check_integrity(data)
     except MalformedError:
         return b""
     return data
@@ -34,24 +34,26 @@ def snapshot_at(store: Store, base: int, now_ms: int) -> bytes:
 
     A snapshot that is missing or torn is made again from an earlier one and the batch headers.
     """
-    if data := sound_snapshot(store, base):
+    if data := read_valid_snapshot(store, base):
         return data
-    segments = SortedDict({at: Segment(store, at, size=size) for at, size in store.sizes(names.LOG).items()})
+    segments = SortedDict(
+        {at: Segment(store, at, size=size) for at, size in store.sizes_by_base_offset(names.LOG).items()}
+    )
     if base not in segments:
         raise StorageError(f"no segment begins at offset {base} in {store.directory} any more", store.directory)
     tier, start = tier_file.read(store) or TierState(), base
     for start in segments.irange(maximum=base, reverse=True):
-        if data := sound_snapshot(store, start) or (tier.snapshot if tier.floor == start else b""):
+        if data := read_valid_snapshot(store, start) or (tier.snapshot if tier.floor == start else b""):
             break
     producers = ProducerStates.decode_snapshot(data) if data else ProducerStates()
-    advance(producers, segments, start, base, now_ms)
+    advance_producer_state(producers, segments, start, base, now_ms)
     return producers.encode_snapshot()
 
 
 def restore_snapshot(store: Store, tier: TierState, first: int, snapshots: list[int]) -> None:
     """Before a replay: let the ``first`` segment have its snapshot, on disk and among these offsets."""
-    if tier.snapshot and tier.floor == first and not sound_snapshot(store, first):
-        store.replace(names.stem(first) + names.SNAPSHOT, tier.snapshot, durable=False)
+    if tier.snapshot and tier.floor == first and not read_valid_snapshot(store, first):
+        store.replace(names.segment_stem(first) + names.SNAPSHOT, tier.snapshot, durable=False)
         snapshots[:] = sorted({first, *snapshots})
 
 

@@ -17,19 +17,19 @@ class Stability:
         # By marker: its offset, and the first offset of the oldest transaction that was open just before it.
         self._ended: list[tuple[int, int]] = []
 
-    def note(self, ended: Iterable[Ended], high_watermark: int) -> None:
+    def add_ended_transactions(self, ended: Iterable[Ended], high_watermark: int) -> None:
         """Take note of the next markers of the log."""
         self._ended += [
             (transaction.last_offset, min(transaction.first_offset, transaction.stable_offset)) for transaction in ended
         ]
-        self._settle(high_watermark)
+        self._drop_replicated_markers(high_watermark)
 
-    def offset(self, first_open: int | None, high_watermark: int) -> int:
+    def last_stable_offset(self, first_open: int | None, high_watermark: int) -> int:
         """The last stable offset. The oldest transaction without a marker begins at ``first_open``."""
         if self._ended:
-            self._settle(high_watermark)
+            self._drop_replicated_markers(high_watermark)
         first = self._ended[0][1] if self._ended else first_open
         return high_watermark if first is None else min(first, high_watermark)
 
-    def _settle(self, high_watermark: int) -> None:
+    def _drop_replicated_markers(self, high_watermark: int) -> None:
         del self._ended[: bisect_left(self._ended, (high_watermark,))]

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Final, final
 
-from logeion.wire.batch import CONTROL, COPIED_BYTES, BatchHeader, stamped, stamped_copy, verify_crc
+from logeion.wire.batch import CONTROL, COPIED_BYTES, BatchHeader, copy_with_offset_and_epoch, stamped, verify_crc
 from logeion.wire.errors import CorruptMessageError, KafkaError, LogeionError, StorageError, WireError
 from logeion.wire.markers import Marker, read_marker
 from logeion.wire.native import mypyc_attr
 
-from ..batches.admission import admit
+from ..batches.admission import admit_batch
 from ..config import LogConfig
 from ..disk import gaps
 from ..disk.files import Data
@@ -87,23 +87,23 @@ class _Run:
         self.position: int = position
         self.next_offset: int = next_offset
 
-    def add(self, first: int, header: BatchHeader) -> None:
+    def add_batch(self, first: int, header: BatchHeader) -> None:
         """Add the batch at the end of ``buffers``, whose first offset is ``first``."""
         last, size = first + header.last_offset_delta, header.size
         self.placed.append(Placed(last, self.position, size, header.max_timestamp))
         self.position += size
         self.next_offset = last + 1
 
-    def note_marker(
+    def apply_marker(
         self, producers: ProducerStates, header: BatchHeader, marker: Marker | None, offset: int, now_ms: int
     ) -> None:
         """Let a control batch of this run end its producer's transaction."""
         self.undo.append((header.producer_id, producers.get(header.producer_id)))
-        ended = producers.note_marker(header, marker, offset, now_ms)
+        ended = producers.apply_marker(header, marker, offset, now_ms)
         if ended is not None:
             self.ended.append(ended)
 
-    def take_back(self, producers: ProducerStates) -> None:
+    def roll_back_producers(self, producers: ProducerStates) -> None:
         """The write has failed: restore the producers' states."""
         for producer_id, before in reversed(self.undo):
             producers.restore(producer_id, before)
@@ -144,8 +144,8 @@ class Appender:
                     header, append_time, marker = sent, -1, read_marker(view, sent)
                     producers.check_marker(header, marker)
                 else:
-                    view, header, append_time = admit(view, sent, config, now_ms, inspected=inspected)
-                    duplicate = producers.check(sent) if sent.producer_id >= 0 else None
+                    view, header, append_time = admit_batch(view, sent, config, now_ms, inspected=inspected)
+                    duplicate = producers.check_epoch_and_sequence(sent) if sent.producer_id >= 0 else None
             except (KafkaError, WireError) as error:
                 results.append(error)
                 continue
@@ -157,35 +157,35 @@ class Appender:
                 continue
             try:
                 if self._must_roll(run, header, config):
-                    self._write(run, config, now_ms)
+                    self._write_batches(run, config, now_ms)
                     self.roll()
                     run = _Run(0, segments.end)
             except StorageError as error:
-                self._fail(run, results, error)
+                self._on_write_failed(run, results, error)
                 return results + [error] * (len(batches) - len(results))
             first, changed = run.next_offset, view is not batch[0]
             run.slots.append(len(results))
             results.append(AppendInfo(first, first + header.last_offset_delta, append_time, False, changed))
             if control:
-                run.note_marker(producers, header, marker, first, now_ms)
+                run.apply_marker(producers, header, marker, first, now_ms)
             elif header.producer_id >= 0:
-                run.undo.append((header.producer_id, producers.note(header, first, now_ms)))
+                run.undo.append((header.producer_id, producers.apply_batch(header, first, now_ms)))
             if header.size <= COPIED_BYTES:
-                run.buffers.append(stamped_copy(view, first, self._state.epoch))
+                run.buffers.append(copy_with_offset_and_epoch(view, first, self._state.epoch))
             else:
                 run.buffers += stamped(view, first, self._state.epoch)
-            run.add(first, header)
+            run.add_batch(first, header)
         try:
-            self._write(run, config, now_ms)
+            self._write_batches(run, config, now_ms)
         except StorageError as error:
-            self._fail(run, results, error)
+            self._on_write_failed(run, results, error)
         return results
 
-    def _fail(self, run: _Run, results: list[AppendInfo | LogeionError], error: StorageError) -> None:
+    def _on_write_failed(self, run: _Run, results: list[AppendInfo | LogeionError], error: StorageError) -> None:
         # The run was written before the roll failed, so its batches keep their results.
         if run.placed and run.next_offset <= self._segments.end:
             return
-        run.take_back(self._producer_state.producers)
+        run.roll_back_producers(self._producer_state.producers)
         for slot in run.slots:
             results[slot] = error
 
@@ -217,34 +217,34 @@ class Appender:
         if not may_sync and (gaps_end or (latest != state.epochs.latest and self._durability.syncs_epochs)):
             raise SyncNeededError
         if gaps_end:
-            gaps.allow(segments.store, gaps_end, segments.end)
+            gaps.allow_below(segments.store, gaps_end, segments.end)
         run, epochs_changed = _Run(segments.active.size, segments.end), False
         try:
             for at, header in headers:
                 if self._must_roll(run, header, config):
-                    self._write(run, config, now_ms)
+                    self._write_batches(run, config, now_ms)
                     # A new segment begins at the log's end, even if compaction left a gap there: after a host crash a
                     # gap between segments means lost data.
                     self.roll(header.base_offset if header.last_offset - segments.end > MAX_RELATIVE else None)
                     run = _Run(0, segments.end)
                 if at in markers:
-                    run.note_marker(producers, header, markers[at], header.base_offset, now_ms)
+                    run.apply_marker(producers, header, markers[at], header.base_offset, now_ms)
                 elif header.producer_id >= 0:
-                    run.undo.append((header.producer_id, producers.note(header, header.base_offset, now_ms)))
+                    run.undo.append((header.producer_id, producers.apply_batch(header, header.base_offset, now_ms)))
                 epochs_changed |= state.epochs.assign(header.leader_epoch, header.base_offset)
                 run.buffers.append(whole[at : at + header.size])
-                run.add(header.base_offset, header)
+                run.add_batch(header.base_offset, header)
             if epochs_changed:
                 state.write_epochs()
-            self._write(run, config, now_ms)
+            self._write_batches(run, config, now_ms)
         except StorageError:
-            run.take_back(producers)
+            run.roll_back_producers(producers)
             state.epochs.truncate_end(segments.end)
             raise
         if latest > state.epoch:
-            state.note_epoch(latest)
+            state.set_leader_epoch(latest)
 
-    def _write(self, run: _Run, config: LogConfig, now_ms: int) -> None:
+    def _write_batches(self, run: _Run, config: LogConfig, now_ms: int) -> None:
         if not run.placed:
             return
         segments, producer_state = self._segments, self._producer_state
@@ -257,13 +257,15 @@ class Appender:
         else:
             written = segments.append(run.buffers, run.placed, config.index_interval_bytes)
         run.undo.clear()
-        self._durability.note_written(written, records)
+        self._durability.on_appended(written, records)
         if self._links.journal is not None:
-            self._links.note(run.buffers, written)
+            self._links.buffer_append(run.buffers, written)
         if config.flush != "ack":
-            self._durability.note_held(segments.end)
-        self._watermark.note_appended(run.placed)
-        if producer_state.snapshots.is_due_after(len(run.placed), written, len(producer_state.producers), now_ms):
+            self._durability.ensure_held_file(segments.end)
+        self._watermark.on_appended(run.placed)
+        if producer_state.snapshots.count_append_and_check_due(
+            len(run.placed), written, len(producer_state.producers), now_ms
+        ):
             try:
                 producer_state.write_snapshot(segments.end)
             except StorageError as error:
@@ -274,11 +276,11 @@ class Appender:
         aborted = [marker for marker in run.ended if not marker.commit]
         indexed = bool(aborted) or aborts.surplus
         if indexed:
-            aborts.prepare(segments.active, aborted)
+            aborts.prepare_entries(segments.active, aborted)
         written = segments.append(run.buffers, run.placed, config.index_interval_bytes)
         if indexed:
-            aborts.confirm(segments.active, aborted)
-        self._producer_state.stability.note(run.ended, self._watermark.offset)
+            aborts.confirm_entries(segments.active, aborted)
+        self._producer_state.stability.add_ended_transactions(run.ended, self._watermark.offset)
         return written
 
     def roll(self, base: int | None = None) -> None:
@@ -287,11 +289,11 @@ class Appender:
         if not old.size and base is None:
             return
         begin = self._segments.end if base is None else base
-        self._durability.before_roll()
+        self._durability.ensure_rolled_marker()
         old.seal()
         self._producer_state.write_snapshot(begin)
-        self._segments.begin(begin)
-        self._links.leave()
+        self._segments.start_next_segment(begin)
+        self._links.leave_journal()
 
     def _must_roll(self, run: _Run, header: BatchHeader, config: LogConfig) -> bool:
         """Whether this batch, after those of the run, belongs into a new segment: size, age, or a full index."""
@@ -309,7 +311,7 @@ class Appender:
         size = run.position + header.size
         if size // EARLY_ROLL_BYTES != run.position // EARLY_ROLL_BYTES and self._is_too_large_for_disk(size, config):
             return True
-        return self.is_too_old_for(header, config)
+        return self.is_segment_too_old_for(header, config)
 
     def _is_too_large_for_disk(self, size: int, config: LogConfig) -> bool:
         """Whether a segment of this size would keep retention from freeing the disk when that is full."""
@@ -317,19 +319,19 @@ class Appender:
         if not config.delete or config.segment_bytes != _DEFAULT_SEGMENT_BYTES or size * _LOG_PARTS < segments.size:
             return False
         try:
-            free = segments.store.files.space(segments.store.directory)[0]
+            free = segments.store.files.free_and_total_bytes(segments.store.directory)[0]
         except OSError:
             return False
         # The roll itself needs space. A file system that tells no size has none free.
         return EARLY_ROLL_BYTES < free < size * _FREE_SPACE_PARTS
 
-    def is_too_old_for(self, header: BatchHeader, config: LogConfig) -> bool:
+    def is_segment_too_old_for(self, header: BatchHeader, config: LogConfig) -> bool:
         """Whether the active segment is too old to take this batch. Raises ``StorageError``."""
         segment = self._segments.active
         began = segment.first_timestamp() if segment.size else -1
-        return began >= 0 and header.max_timestamp - began > self._longest_ms(config)
+        return began >= 0 and header.max_timestamp - began > self._max_segment_age_ms(config)
 
-    def _longest_ms(self, config: LogConfig) -> int:
+    def _max_segment_age_ms(self, config: LogConfig) -> int:
         """How long the active segment may grow: ``segment.ms``, or a compacted topic's ``max.compaction.lag.ms``.
 
         A part of ``segment.jitter.ms`` is subtracted, so that partitions with equal load do not all roll at once.

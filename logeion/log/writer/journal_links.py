@@ -10,7 +10,7 @@ from ..disk import redo
 from ..disk.files import Data
 from ..disk.journal import ENTRY_BYTES, Entry, Journal
 from ..disk.segments import Segments
-from ..disk.store import failed
+from ..disk.store import wrap_os_error
 from ..disk.sync import SyncHandle
 from ..formats import names
 from ..restart.durability import Durability
@@ -49,7 +49,7 @@ class JournalLinks:
         self._generation = 0
 
     @property
-    def all(self) -> list[names.Link]:
+    def all_links(self) -> list[names.Link]:
         """The links in the log's directory."""
         links = [*self.spent] if self._link is None else [*self.spent, self._link]
         if self._previous is not None:
@@ -60,48 +60,48 @@ class JournalLinks:
 
     def join(self, journal: Journal, segment: int) -> None:
         """Use this journal for this segment, after the segment's next sync. Raises ``StorageError``."""
-        self.leave()
-        self._link, self.journal, self._end = journal.link(self._store, segment), journal, 0
+        self.leave_journal()
+        self._link, self.journal, self._end = journal.create_link(self._store, segment), journal, 0
 
-    def leave(self) -> None:
+    def leave_journal(self) -> None:
         """Write no further entries."""
-        self._segments.ownership.check()
+        self._segments.ownership.check_current_thread()
         if self._link is not None and self.journal is not None:
             self.spent[self._link] = self._end
-            self.journal.left(self._link)
+            self.journal.release_link(self._link)
             self._link = self.journal = None
-            self.begin(-1, 0)
-        self._spend_previous()
+            self.start_next_entry(-1, 0)
+        self._retire_previous_link()
         if self._next is not None:
             (link, journal), self._next = self._next, None
             self.spent[link] = 0
-            journal.left(link)
+            journal.release_link(link)
 
-    def _spend_previous(self) -> None:
+    def _retire_previous_link(self) -> None:
         if self._previous is not None:
             (link, end), self._previous = self._previous, None
             self.spent[link] = end
 
-    def give_up(self) -> None:
+    def leave_and_clean_up(self) -> None:
         """Write no further entries. The link stays until the segment is synced, or if it cannot be removed."""
-        self.leave()
-        self.tidy()
+        self.leave_journal()
+        self.try_remove_retired_links()
 
-    def tidy(self) -> None:
+    def try_remove_retired_links(self) -> None:
         """Remove the links that are no longer needed, as far as that is possible."""
         try:
-            self.remove_spent(self._durability.stored_end)
+            self.remove_retired_links(self._durability.stored_end)
         except StorageError as error:
             self._store.warn(str(error))
 
-    def remove_spent(self, stored_end: int) -> None:
+    def remove_retired_links(self, stored_end: int) -> None:
         """Remove the links whose entries all lie below this offset, up to which the segments are on the device.
 
         A power cut may bring a link back until the directory is synced. Raises ``StorageError``.
         """
-        self._segments.ownership.check()
+        self._segments.ownership.check_current_thread()
         if self._previous is not None and self._previous[1] <= stored_end:
-            self._spend_previous()
+            self._retire_previous_link()
         for link in [link for link, end in self.spent.items() if end <= stored_end]:
             path = self._store.path(link.name)
             try:
@@ -110,55 +110,55 @@ class JournalLinks:
             except FileNotFoundError:
                 pass
             except OSError as error:
-                raise failed(error, "remove", path) from error
+                raise wrap_os_error(error, "remove", path) from error
             del self.spent[link]
 
-    def void(self) -> None:
+    def apply_and_remove_links(self) -> None:
         """Before a cut: bring all entries to the device in their segments, and remove the links for good.
 
         The entries are written again: a sync that runs in a thread may have failed, and left their pages as clean.
         Raises ``StorageError``.
         """
-        self.leave()
+        self.leave_journal()
         if self.spent:
-            redo.apply(self._store, list(self.spent), self._journals, sync=True)
+            redo.apply_journal_entries(self._store, list(self.spent), self._journals, sync=True)
         # Also without a link: an earlier process may have removed one, and a power cut would bring it back.
-        redo.remove(self._store, list(self.spent))
+        redo.remove_journal_links(self._store, list(self.spent))
         self.spent.clear()
-        self._durability.note_all_stored()
+        self._durability.on_journal_applied()
 
     # From one journal to the next
 
-    def link_next(self, journal: Journal) -> None:
+    def link_next_journal(self, journal: Journal) -> None:
         """Link to the next journal, just before a sync of the segment. Raises ``StorageError``."""
-        self._segments.ownership.check()
+        self._segments.ownership.check_current_thread()
         if self._link is not None and self._next is None:
-            self._next, self._next_durable = (journal.link(self._store, self._link.segment), journal), False
+            self._next, self._next_durable = (journal.create_link(self._store, self._link.segment), journal), False
 
-    def note_linked(self) -> None:
-        """A sync has succeeded that began after the last ``link_next``."""
+    def on_next_link_synced(self) -> None:
+        """A sync has succeeded that began after the last ``link_next_journal``."""
         self._next_durable = True
 
     @property
-    def needs_previous(self) -> bool:
+    def needs_previous_journal(self) -> bool:
         """Whether the previous journal has records that the segment on the device may lack."""
         previous = self._previous
         return previous is not None and previous[1] > self._durability.stored_end
 
-    def switch(self) -> bool:
+    def switch_to_next_journal(self) -> bool:
         """Write further entries to the next journal. Returns False if the log has no durable link to it."""
-        self._segments.ownership.check()
+        self._segments.ownership.check_current_thread()
         if self._next is None or not self._next_durable:
             return False
         assert self._link is not None and self.journal is not None
-        self.journal.left(self._link)
-        self._spend_previous()
+        self.journal.release_link(self._link)
+        self._retire_previous_link()
         self._previous, self._end = (self._link, self._end), 0
         self._link, self.journal = self._next
         self._next = None
         return True
 
-    def keeping_entries(self, make: Callable[[], SyncHandle | None]) -> SyncHandle | None:
+    def prepare_sync_keeping_entry(self, make: Callable[[], SyncHandle | None]) -> SyncHandle | None:
         """Make the handle of a sync on which the next entry does not depend: that entry still follows the last."""
         kept = self._appended, self._offset, self._position, self._size
         handle = make()
@@ -167,18 +167,18 @@ class JournalLinks:
 
     # Entries
 
-    def begin(self, offset: int, position: int) -> None:
+    def start_next_entry(self, offset: int, position: int) -> None:
         """A sync begins that covers all before this offset. The next append goes to this position."""
         self._appended = []
         self._offset, self._position, self._size = offset, position, 0
 
-    def note(self, buffers: list[Data], size: int) -> None:
+    def buffer_append(self, buffers: list[Data], size: int) -> None:
         """These bytes were appended to the segment."""
         self._size += size
         if self._size <= ENTRY_BYTES:
             self._appended.append(b"".join(buffers))
 
-    def last_append(self, position: int, size: int) -> bytes:
+    def buffered_last_append(self, position: int, size: int) -> bytes:
         """These bytes of the active segment, if they are the last append and wait for their entry; else no bytes."""
         has_all = self._size <= ENTRY_BYTES and self._position + self._size == self._segments.active.size
         if has_all and self._appended and position + size == self._segments.active.size:
@@ -186,30 +186,34 @@ class JournalLinks:
         return b""
 
     @property
-    def fits(self) -> bool:
+    def fits_in_one_entry(self) -> bool:
         """Whether one entry would make the whole log durable."""
-        return 0 <= self._offset <= self._durability.synced_end and 0 < self._size <= ENTRY_BYTES and self.is_clean
+        return (
+            0 <= self._offset <= self._durability.synced_end
+            and 0 < self._size <= ENTRY_BYTES
+            and self.only_appends_unsynced
+        )
 
     @property
-    def is_clean(self) -> bool:
+    def only_appends_unsynced(self) -> bool:
         """Whether the log is in a journal, and nothing but appends to its active segment waits for a sync."""
         durability = self._durability
         if self._link is None or self._store.names_dirty or self._segments.unsynced:
             return False
         return durability.doubt is None and durability.failed is None
 
-    def entry(self) -> Entry:
-        """The entry for all that was appended. ``fits`` must hold."""
-        self._segments.ownership.check()
+    def take_pending_entry(self) -> Entry:
+        """The entry for all that was appended. ``fits_in_one_entry`` must hold."""
+        self._segments.ownership.check_current_thread()
         assert self._link is not None
         end = self._segments.end
         entry = Entry(self._link.number, self._position, end, b"".join(self._appended))
         self._end, self._generation = end, self._segments.generation
-        self.begin(end, self._position + self._size)
+        self.start_next_entry(end, self._position + self._size)
         return entry
 
-    def note_synced(self, entry: Entry) -> None:
+    def on_entry_synced(self, entry: Entry) -> None:
         """The journal has the last entry on the device. That does not count if the log was cut meanwhile."""
-        self._segments.ownership.check()
+        self._segments.ownership.check_current_thread()
         if self._generation == self._segments.generation and self._durability.failed is None:
-            self._durability.note_durable(entry.end)
+            self._durability.mark_durable_up_to(entry.end)

@@ -16,7 +16,7 @@ from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 from ..config import LogConfig
 from ..disk.segment import Segment
 from ..disk.segments import REMOVALS_MAX, Segments
-from ..disk.store import is_full
+from ..disk.store import is_disk_full
 from ..formats import checkpoints, names
 from ..restart.durability import Durability
 from ..restart.snapshots import Snapshots
@@ -57,140 +57,144 @@ class Retention:
                 f"cannot delete records before {offset}: the high watermark is {high_watermark}"
             )
         if offset > self._segments.start:
-            if self._tier.is_on:
-                self._tier.raise_start(offset)
+            if self._tier.is_enabled:
+                self._tier.advance_log_start(offset)
             else:
-                self._state.announce_start(offset)
+                self._state.persist_log_start(offset)
                 store.replace(names.LOG_START, checkpoints.encode_offset(offset), durable=True)
-                store.sync_names()
-            self._move_start(offset)
+                store.sync_directory()
+            self._move_log_start(offset)
             self._remove_below_start()
         return self._segments.start
 
     def is_due(self, config: LogConfig, now_ms: int) -> bool:
         """Whether ``apply`` would remove files or roll. A log at rest stays at rest."""
-        if self._segments.purge_is_due(now_ms) or self.first_is_deleted():
+        if self._segments.purge_is_due(now_ms) or self.first_segment_is_obsolete():
             return True
-        if self._tier.is_on and (self._must_roll(config, now_ms) or self._next_floor(config, now_ms) is not None):
+        if self._tier.is_enabled and (
+            self._must_roll(config, now_ms) or self._next_local_floor(config, now_ms) is not None
+        ):
             return True
-        return bool(self._expired(config, now_ms))
+        return bool(self._count_expired_segments(config, now_ms))
 
     def exceeds_size(self, config: LogConfig, now_ms: int) -> bool:
         """Whether ``apply`` would remove more segments for their size than for their age."""
-        by_size = self._too_many(config.retention_bytes) if config.delete else 0
-        return by_size > 0 and by_size > self._too_old(config.retention_ms, now_ms)
+        by_size = self._count_expired_by_size(config.retention_bytes) if config.delete else 0
+        return by_size > 0 and by_size > self._count_expired_by_age(config.retention_ms, now_ms)
 
-    def awaited_timestamp(self, config: LogConfig, remote_ms: int) -> int:
+    def newest_timestamp_to_expire(self, config: LogConfig, remote_ms: int) -> int:
         """The newest timestamp in the first segment, the active one and the remote tier; -1 without a retention time.
 
         The segments between are not read. Each of them becomes the first before it can hold back retention.
         ``remote_ms`` comes from the store's manifest, because the log's own figure includes deleted records.
         """
-        self._segments.ownership.check()
+        self._segments.ownership.check_current_thread()
         if not config.delete or config.retention_ms < 0:
             return -1
         ends = (self._segments.by_base.peekitem(0)[1], self._segments.active)
         if self._segments.start >= self._segments.floor:
             remote_ms = -1
-        return max([remote_ms, *(segment.newest()[0] for segment in ends if segment.size)])
+        return max([remote_ms, *(segment.max_timestamp_and_offset()[0] for segment in ends if segment.size)])
 
-    def local_due(self, config: LogConfig, now_ms: int) -> int:
+    def target_local_start(self, config: LogConfig, now_ms: int) -> int:
         """Where the local start would be after ``apply``, if the store had all. A log at rest stays at rest."""
         segments, (retention_ms, retention_bytes) = self._segments, config.local_retention()
-        number = max(self._too_many(retention_bytes), self._too_old(retention_ms, now_ms, local=True))
+        number = max(
+            self._count_expired_by_size(retention_bytes), self._count_expired_by_age(retention_ms, now_ms, local=True)
+        )
         stable = segments.by_base.bisect_right(self._watermark.last_stable) - 1
         return max(int(segments.by_base.peekitem(max(min(number, stable), 0))[0]), segments.local_start)
 
     def apply(self, config: LogConfig, now_ms: int) -> int:
         """See ``Log.apply_retention``."""
         segments, before = self._segments, self._segments.size
-        number = self._expired(config, now_ms)
+        number = self._count_expired_segments(config, now_ms)
         if number == len(segments.by_base):
-            self._roll()
+            self._roll_unless_disk_full()
             number = len(segments.by_base) - 1
         if number:
             self._expire_before(max(segments.by_base.peekitem(number)[0], segments.start))
-        if self._tier.is_on:
+        if self._tier.is_enabled:
             if self._must_roll(config, now_ms):
-                self._roll()
-            if (floor := self._next_floor(config, now_ms)) is not None:
-                self._raise_floor(floor, now_ms)
+                self._roll_unless_disk_full()
+            if (floor := self._next_local_floor(config, now_ms)) is not None:
+                self._advance_local_floor(floor, now_ms)
                 self._watermark.forget_positions()
         self._remove_below_start()
-        self.unfinished |= segments.purge(now_ms, config.file_delete_delay_ms)
+        self.unfinished |= segments.purge_deleted_files(now_ms, config.file_delete_delay_ms)
         return before - segments.size
 
     @property
-    def can_free(self) -> bool:
-        """Whether ``free_now`` has work."""
+    def can_free_space(self) -> bool:
+        """Whether ``free_space_now`` has work."""
         segments = self._segments
         return segments.purge_is_due(sys.maxsize) or (segments.active.size > 0 and segments.start >= segments.end)
 
-    def count_freed(self, offset: int) -> int:
-        """The bytes of the segments that ``delete_before(offset)`` and ``drop_emptied`` would remove."""
+    def freeable_bytes_before(self, offset: int) -> int:
+        """The bytes of the segments that ``delete_before(offset)`` and ``drop_active_if_emptied`` would remove."""
         segments = self._segments
         if offset >= segments.end and segments.active.size >= EARLY_ROLL_BYTES:
             return segments.size
         below = max(segments.by_base.bisect_right(offset) - 1, 0)
         return sum(segment.size for segment in islice(segments.by_base.values(), below))
 
-    def drop_emptied(self, least_bytes: int = EARLY_ROLL_BYTES) -> None:
+    def drop_active_if_emptied(self, least_bytes: int = EARLY_ROLL_BYTES) -> None:
         """Remove the active segment if all its records are deleted. A small one is not worth a roll at each trim."""
         if self._segments.active.size >= least_bytes and self._segments.start >= self._segments.end:
-            self._roll()
+            self._roll_unless_disk_full()
             self._remove_below_start()
 
-    def free_now(self) -> None:
+    def free_space_now(self) -> None:
         """Give back the space of deleted records without ``file.delete.delay.ms``."""
-        self.drop_emptied(1)
-        self.unfinished |= self._segments.purge(sys.maxsize, 0)
+        self.drop_active_if_emptied(1)
+        self.unfinished |= self._segments.purge_deleted_files(sys.maxsize, 0)
 
-    def forget_unfinished(self) -> None:
+    def clear_unfinished_flag(self) -> None:
         """The caller is about to apply retention again."""
         self.unfinished = False
 
-    def _expired(self, config: LogConfig, now_ms: int) -> int:
+    def _count_expired_segments(self, config: LogConfig, now_ms: int) -> int:
         """How many segments are past the total retention, together with all remote records before them."""
         if not config.delete:
             return 0
-        if self._tier.is_on and self._tier.follows:
+        if self._tier.is_enabled and self._tier.follows:
             segments = self._segments
             return len(segments.by_base) if segments.active.size and segments.start >= segments.end else 0
-        newest = self._tier.newest_ms
+        newest = self._tier.max_remote_timestamp_ms
         remote_is_old = newest is not None and (newest < 0 or now_ms - newest > config.retention_ms)
-        too_old = self._too_old(config.retention_ms, now_ms) if remote_is_old else 0
-        return max(self._too_many(config.retention_bytes), too_old)
+        too_old = self._count_expired_by_age(config.retention_ms, now_ms) if remote_is_old else 0
+        return max(self._count_expired_by_size(config.retention_bytes), too_old)
 
     def _expire_before(self, offset: int) -> None:
-        if self._tier.is_on:
-            self._tier.raise_start(offset)
+        if self._tier.is_enabled:
+            self._tier.advance_log_start(offset)
         # Retention must be able to make room on a disk that takes no write.
-        if not self._tier.is_on:
+        if not self._tier.is_enabled:
             with contextlib.suppress(StorageError):
-                self._state.announce_start(offset)
+                self._state.persist_log_start(offset)
         # Only now may the leader epochs go: until here, a power cut brings their records back.
         with contextlib.suppress(StorageError):
-            self._move_start(offset)
+            self._move_log_start(offset)
 
-    def _raise_floor(self, floor: int, now_ms: int) -> None:
+    def _advance_local_floor(self, floor: int, now_ms: int) -> None:
         try:
-            self._tier.raise_floor(floor, now_ms)
+            self._tier.advance_local_floor(floor, now_ms)
         except StorageError as error:
             # On a full disk the floor needs a snapshot that exists. A lower floor makes room for the next attempt.
             segments = self._segments
             lower = [
                 at for at in self._snapshots.offsets if segments.local_start < at < floor and at in segments.by_base
             ]
-            if self._durability.failed is not None or not is_full(error) or not lower:
+            if self._durability.failed is not None or not is_disk_full(error) or not lower:
                 raise
-            self._tier.raise_floor(lower[-1], now_ms)
+            self._tier.advance_local_floor(lower[-1], now_ms)
 
-    def _next_floor(self, config: LogConfig, now_ms: int) -> int | None:
+    def _next_local_floor(self, config: LogConfig, now_ms: int) -> int | None:
         """The first segment that local retention keeps; None if it removes nothing."""
         segments, permitted = self._segments, self._tier.permitted
         if permitted <= segments.local_start:
             return None
-        limit = min(permitted, self.local_due(config, now_ms))
+        limit = min(permitted, self.target_local_start(config, now_ms))
         base: int = next(segments.by_base.irange(maximum=limit, reverse=True))
         return base if base > segments.local_start else None
 
@@ -207,24 +211,26 @@ class Retention:
         since_ms = self._filling[1]
         if now_ms - since_ms >= config.remote_copy_max_lag_ms:
             return True
-        return 0 <= retention_ms < now_ms - since_ms and retention_ms < now_ms - _local_time(active, now_ms)
+        return 0 <= retention_ms < now_ms - since_ms and retention_ms < now_ms - _local_retention_timestamp(
+            active, now_ms
+        )
 
-    def _move_start(self, offset: int) -> None:
-        self._segments.set_range(offset, self._segments.end)
+    def _move_log_start(self, offset: int) -> None:
+        self._segments.set_offset_range(offset, self._segments.end)
         if self._state.epochs.truncate_start(offset):
             self._state.write_epochs()
-        self._state.write()
+        self._state.write_state()
 
-    def _roll(self) -> None:
+    def _roll_unless_disk_full(self) -> None:
         """Close the active segment, unless the disk is too full for that."""
         try:
-            self._lock.check_usable()
+            self._lock.ensure_usable()
             self._appender.roll()
         except StorageError as error:
-            if self._durability.failed is not None or not is_full(error):
+            if self._durability.failed is not None or not is_disk_full(error):
                 raise
 
-    def first_is_deleted(self) -> bool:
+    def first_segment_is_obsolete(self) -> bool:
         """Whether the oldest segment lies wholly below the local start, and is not the active one."""
         by_base = self._segments.by_base
         return len(by_base) > 1 and by_base.peekitem(1)[0] <= self._segments.local_start
@@ -254,48 +260,52 @@ class Retention:
         """Write a snapshot that was given up, while the segments before it are still there."""
         segments = self._segments
         data = snapshot_at(segments.store, base, segments.active.modified_ms())
-        self._snapshots.give_up(base, base)
+        self._snapshots.cancel_pending(base, base)
         try:
             self._snapshots.write(base, data, segments.by_base)
         except StorageError:
-            self._snapshots.begin(base, iter([(0, data)]))  # the removal makes room for it
+            self._snapshots.queue_snapshot(base, iter([(0, data)]))  # the removal makes room for it
 
-    def _removable(self) -> Iterator[Segment]:
+    def _removable_segments(self) -> Iterator[Segment]:
         """The first segments wholly below the high watermark, oldest first; the active one only if it is not empty."""
         segments = self._segments
         for segment in islice(segments.by_base.values(), REMOVALS_MAX):
-            if segments.end_of(segment) > self._watermark.offset or (segment is segments.active and not segment.size):
+            if segments.end_offset_of(segment) > self._watermark.offset or (
+                segment is segments.active and not segment.size
+            ):
                 return
             yield segment
 
-    def _too_many(self, retention_bytes: int) -> int:
+    def _count_expired_by_size(self, retention_bytes: int) -> int:
         if retention_bytes < 0:
             return 0
         excess = self._segments.size - retention_bytes
         number = 0
-        for segment in self._removable():
+        for segment in self._removable_segments():
             if segment is self._segments.active or excess < segment.size:
                 break
             excess -= segment.size
             number += 1
         return number
 
-    def _too_old(self, retention_ms: int, now_ms: int, *, local: bool = False) -> int:
+    def _count_expired_by_age(self, retention_ms: int, now_ms: int, *, local: bool = False) -> int:
         if retention_ms < 0:
             return 0
         number = 0
-        for segment in self._removable():
+        for segment in self._removable_segments():
             # An empty segment has no age, and must not protect the segments after it.
             if (
                 segment.size
-                and now_ms - (_local_time(segment, now_ms) if local else segment.youngest_ms()) <= retention_ms
+                and now_ms
+                - (_local_retention_timestamp(segment, now_ms) if local else segment.retention_timestamp_ms())
+                <= retention_ms
             ):
                 break
             number += 1
         return number
 
 
-def _local_time(segment: Segment, now_ms: int) -> int:
+def _local_retention_timestamp(segment: Segment, now_ms: int) -> int:
     """Where local retention counts from. A record from the future must not keep all later segments on the disk."""
-    youngest = segment.youngest_ms()
+    youngest = segment.retention_timestamp_ms()
     return youngest if youngest <= now_ms else segment.modified_ms()

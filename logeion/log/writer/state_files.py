@@ -5,7 +5,7 @@ from __future__ import annotations
 from logeion.wire.errors import FencedLeaderEpochError, StorageError
 
 from ..disk.segments import Segments
-from ..disk.store import failed
+from ..disk.store import wrap_os_error
 from ..disk.sync import SyncHandle
 from ..formats import checkpoints, names
 from ..formats.epochs import EpochCache
@@ -44,12 +44,12 @@ class StateFiles:
         if self.epochs.assign(epoch, self._segments.end):
             self.write_epochs()
         self.epoch = epoch
-        self.write()
+        self.write_state()
 
-    def draft_epoch(self, epoch: int) -> SyncHandle | None:
+    def draft_epoch_checkpoint(self, epoch: int) -> SyncHandle | None:
         """Write the file of ``begin_epoch`` under a temporary name, so that many logs can share its sync.
 
-        Returns that sync, or None if the epoch needs none. The log must not change until ``adopt_epoch``. Raises
+        Returns that sync, or None if the epoch needs none. The log must not change until ``commit_epoch_checkpoint``. Raises
         ``StorageError``.
         """
         store, drafted = self._store, EpochCache(self.epochs.entries)
@@ -64,12 +64,12 @@ class StateFiles:
             store.files.close(fd)
         return handle
 
-    def adopt_epoch(self, epoch: int) -> None:
-        """The sync of ``draft_epoch`` has succeeded, so ``begin_epoch`` needs none. Raises ``StorageError``."""
+    def commit_epoch_checkpoint(self, epoch: int) -> None:
+        """The sync of ``draft_epoch_checkpoint`` has succeeded, so ``begin_epoch`` needs none. Raises ``StorageError``."""
         self._store.rename(NEXT_EPOCHS, names.EPOCHS)
         self.epochs.assign(epoch, self._segments.end)
 
-    def note_epoch(self, epoch: int) -> None:
+    def set_leader_epoch(self, epoch: int) -> None:
         """A follower has appended a batch of this newer leader epoch."""
         self.epoch = epoch
 
@@ -79,54 +79,54 @@ class StateFiles:
         records."""
         self._durability.write_epochs(self.epochs.encode())
 
-    def write(self) -> None:
+    def write_state(self) -> None:
         """Write epoch, high watermark and log start, in place and without sync.
 
         They must survive a crash of the process, not of the host. After a host crash an older state may come back. Its
-        offsets are lower, which does no harm. Only after a cut they may be higher: see ``write_lower``.
+        offsets are lower, which does no harm. Only after a cut they may be higher: see ``persist_after_truncation``.
         """
-        self._segments.ownership.check()
+        self._segments.ownership.check_current_thread()
         try:
-            self._put(self._segments.start, self._segments.floor)
+            self._overwrite_state_file(self._segments.start, self._segments.floor)
         except StorageError as error:
             # The file then has an older state, which a start can handle.
             self._store.warn(str(error))
 
-    def write_lower(self) -> None:
+    def persist_after_truncation(self) -> None:
         """Write and sync the state after a cut below the high watermark or log start, before new records are appended.
 
         Otherwise a power cut could bring back the old, higher offsets. New records below the old log start would then
         be hidden, and those below the old high watermark would count as committed. Raises ``StorageError``.
         """
-        self.announce_start(self._segments.start)
+        self.persist_log_start(self._segments.start)
 
-    def announce_start(self, offset: int) -> None:
+    def persist_log_start(self, offset: int) -> None:
         """Sync a higher log start before records go: a log that begins later is damaged. Raises ``StorageError``."""
-        self._put(offset, self._segments.floor)
+        self._overwrite_state_file(offset, self._segments.floor)
         self._store.sync(self._fd, names.STATE)
 
-    def announce_floor(self, floor: int) -> None:
+    def persist_local_floor(self, floor: int) -> None:
         """Sync a higher floor before segments go. Raises ``StorageError``."""
-        self._put(self._segments.start, floor)
+        self._overwrite_state_file(self._segments.start, floor)
         self._store.sync(self._fd, names.STATE)
 
-    def replace(self) -> None:
+    def replace_state_file(self) -> None:
         """Write the state as a new file, because its size changes. Raises ``StorageError``."""
         self.close()
         state = checkpoints.encode_state(self.epoch, self._watermark.offset, self._segments.start, self._segments.floor)
         self._store.replace(names.STATE, state, durable=True)
-        self._store.sync_names()
+        self._store.sync_directory()
 
-    def _put(self, start: int, floor: int) -> None:
+    def _overwrite_state_file(self, start: int, floor: int) -> None:
         if self._lock.resting:
-            self._lock.check_usable()
+            self._lock.ensure_usable()
         state = checkpoints.encode_state(self.epoch, self._watermark.offset, start, floor)
         if self._fd < 0:
             self._fd = self._store.open_write(names.STATE, create=True)
         try:
             self._store.files.pwritev(self._fd, [state], 0)
         except OSError as error:
-            raise failed(error, "write", self._store.path(names.STATE)) from error
+            raise wrap_os_error(error, "write", self._store.path(names.STATE)) from error
 
     def close(self) -> None:
         """Close the state file until the next write."""

@@ -10,11 +10,11 @@ from logeion.wire.errors import StorageError
 
 from ..disk import tier_file
 from ..disk.segments import Segments
-from ..disk.store import is_full
+from ..disk.store import is_disk_full
 from ..formats import checkpoints, names, tier_state
 from ..formats.tier_state import TierState
 from ..restart.durability import Durability
-from ..restart.tier import snapshot_at, sound_snapshot
+from ..restart.tier import read_valid_snapshot, snapshot_at
 from .state_files import StateFiles
 
 _NONE = TierState()
@@ -34,60 +34,60 @@ class Tier:
     follows: bool = False
 
     @property
-    def is_on(self) -> bool:
+    def is_enabled(self) -> bool:
         """Whether the log is tiered, even if its tier id is lost."""
         return self._segments.floor >= 0
 
     @property
-    def newest_ms(self) -> int | None:
+    def max_remote_timestamp_ms(self) -> int | None:
         """No record that is only in the store has a larger timestamp. -1 without such records, None if unknown."""
         if self._segments.start >= self._segments.floor:
             return -1
         return self.saved.newest_ms if self.saved.floor == self._segments.floor else None
 
-    def permit(self, offset: int) -> None:
+    def allow_local_delete_below(self, offset: int) -> None:
         """The store has this log's records below ``offset``. A truncation, a reset or a new tier id voids this."""
         self.permitted = offset
 
-    def begin(self, tier_id: str) -> None:
+    def enable(self, tier_id: str) -> None:
         """Make the log a tiered one, or write its lost file again."""
         segments = self._segments
         floor = segments.by_base.peekitem(0)[0]
         if not self._durability.recovery_point:
             self._durability.write_recovery_point(0)  # with it, the topic id and the epochs become durable
-            segments.store.sync_names()
-        self.save(self._as_of(floor, tier_id, sound_snapshot(segments.store, floor), None))
+            segments.store.sync_directory()
+        self.save(self._build_tier_state(floor, tier_id, read_valid_snapshot(segments.store, floor), None))
         segments.floor = floor
-        self._state.replace()
+        self._state.replace_state_file()
 
-    def end(self) -> None:
+    def disable(self) -> None:
         """Make the log an ordinary one. The caller has moved the log start to the local start."""
         store = self._segments.store
         store.replace(names.LOG_START, checkpoints.encode_offset(self._segments.start), durable=True)
         self._segments.floor, self.saved, self.permitted = -1, _NONE, -1
-        self._state.replace()
+        self._state.replace_state_file()
         store.unlink(names.TIER)
-        store.sync_names()
+        store.sync_directory()
 
-    def raise_start(self, offset: int) -> None:
+    def advance_log_start(self, offset: int) -> None:
         """Record a higher log start, before records go."""
-        self._state.announce_start(offset)
-        self._save_if_room(replace(self.saved, log_start=offset))
+        self._state.persist_log_start(offset)
+        self._save_unless_disk_full(replace(self.saved, log_start=offset))
 
-    def raise_floor(self, base: int, now_ms: int) -> None:
+    def advance_local_floor(self, base: int, now_ms: int) -> None:
         """Record that the segments before this one are only in the store, before they go."""
-        segments, newest = self._segments, self.newest_ms
+        segments, newest = self._segments, self.max_remote_timestamp_ms
         if newest is not None:
             going = (segments.by_base[old] for old in segments.by_base.irange(maximum=base - 1))
-            newest = max([newest, *(segment.youngest_ms() for segment in going if segment.size)])
+            newest = max([newest, *(segment.retention_timestamp_ms() for segment in going if segment.size)])
         snapshot = snapshot_at(segments.store, base, now_ms)
-        state = self._as_of(base, self.saved.tier_id, snapshot, newest)
-        self._sync_names()  # no power cut may keep the floor and lose its segment
-        if not self._save_if_room(state):
+        state = self._build_tier_state(base, self.saved.tier_id, snapshot, newest)
+        self._sync_directory()  # no power cut may keep the floor and lose its segment
+        if not self._save_unless_disk_full(state):
             self._sync_snapshot(base, snapshot)
-            self._state.announce_floor(base)
+            self._state.persist_local_floor(base)
         segments.floor = base
-        self._state.write()
+        self._state.write_state()
 
     def finish_reset(self) -> None:
         """Write the files of the empty log that ``saved`` describes."""
@@ -99,40 +99,40 @@ class Tier:
         """Write the file durably."""
         self._segments.store.replace(names.TIER, tier_state.encode(state), durable=True)
         self.saved = state
-        self._sync_names()
+        self._sync_directory()
 
-    def _sync_names(self) -> None:
+    def _sync_directory(self) -> None:
         try:
-            self._segments.store.sync_names()
+            self._segments.store.sync_directory()
         except StorageError as error:
-            self._durability.fail(error)
+            self._durability.fence_log(error)
             raise
 
-    def _save_if_room(self, state: TierState) -> bool:
+    def _save_unless_disk_full(self, state: TierState) -> bool:
         """Retention must be able to make room on a disk that takes no new file."""
         try:
             self.save(state)
         except StorageError as error:
-            if self._durability.failed is not None or not is_full(error):
+            if self._durability.failed is not None or not is_disk_full(error):
                 raise
             return False
         return True
 
     def _sync_snapshot(self, base: int, snapshot: bytes) -> None:
-        store, name = self._segments.store, names.stem(base) + names.SNAPSHOT
+        store, name = self._segments.store, names.segment_stem(base) + names.SNAPSHOT
         if not store.files.exists(store.path(name)):
             store.replace(name, snapshot, durable=True)
-            self._sync_names()
+            self._sync_directory()
             return
         fd = store.open_write(name)
         try:
             store.write(fd, name, [snapshot], 0)
-            store.cut(fd, name, len(snapshot))
+            store.truncate(fd, name, len(snapshot))
             store.sync(fd, name)
         finally:
             store.files.close(fd)
 
-    def _as_of(self, floor: int, tier_id: str, snapshot: bytes, newest_ms: int | None) -> TierState:
+    def _build_tier_state(self, floor: int, tier_id: str, snapshot: bytes, newest_ms: int | None) -> TierState:
         return TierState(
             tier_id=tier_id,
             log_start=self._segments.start,

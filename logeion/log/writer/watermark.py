@@ -28,7 +28,7 @@ class Watermark:
         # A last stable offset, with its position.
         self._stable_at = (-1, (0, 0))
 
-    def note_appended(self, batches: list[Placed]) -> None:
+    def on_appended(self, batches: list[Placed]) -> None:
         """These batches were appended to the active segment."""
         if self._ends_base != self._segments.active.base:
             self._ends, self._ends_base = [], self._segments.active.base
@@ -38,28 +38,32 @@ class Watermark:
     def advance(self, offset: int) -> bool:
         """See ``Log.advance_high_watermark``."""
         if self._segments.ownership.thread:
-            self._segments.ownership.check()
+            self._segments.ownership.check_current_thread()
         offset = min(offset, self._segments.end)
         if offset <= self.offset:
             return False
         position, producers = self._position, self._producer_state.producers
-        if position is not None and producers.first_open() == self.offset and position[0] == self._segments.active.base:
+        if (
+            position is not None
+            and producers.first_open_txn_offset() == self.offset
+            and position[0] == self._segments.active.base
+        ):
             # The last stable offset stays here, so its position need not be searched in the files.
             self._stable_at = (self.offset, position)
         self.offset, self._position = offset, None
         return True
 
-    def cut(self) -> bool:
+    def clamp_to_log_range(self) -> bool:
         """Come back between the log's start and end, after a truncation or a reset. Returns whether the offset fell."""
-        return self.lower(self._segments.end)
+        return self.clamp_to_end(self._segments.end)
 
-    def lower(self, end: int) -> bool:
-        """Like ``cut``, for a log that is about to end at ``end``."""
+    def clamp_to_end(self, end: int) -> bool:
+        """Like ``clamp_to_log_range``, for a log that is about to end at ``end``."""
         before, self.offset = self.offset, min(max(self.offset, self._segments.local_start), end)
         self.forget_positions()
         return self.offset < before
 
-    def position(self) -> tuple[int, int]:
+    def file_position(self) -> tuple[int, int]:
         """The position of the high watermark. Raises ``StorageError``."""
         if self._position is None:
             self._ends_max = _REMEMBERED_ENDS
@@ -81,7 +85,10 @@ class Watermark:
     def last_stable(self) -> int:
         """Where ``read_committed`` readers stop: at the oldest transaction without a marker below the watermark."""
         state = self._producer_state
-        return max(state.stability.offset(state.producers.first_open(), self.offset), self._segments.start)
+        return max(
+            state.stability.last_stable_offset(state.producers.first_open_txn_offset(), self.offset),
+            self._segments.start,
+        )
 
     def stable_position(self) -> tuple[int, int]:
         """The position of the last stable offset, or of the local start if that is higher. Raises ``StorageError``."""

@@ -12,7 +12,7 @@ from ..disk.segments import Segments
 from ..formats import names
 from ..formats.checkpoints import State
 from ..restart.durability import Durability
-from ..restart.opening import take_lock
+from ..restart.opening import lock_directory
 
 STATE_MAX = 1 << 16
 
@@ -31,26 +31,26 @@ class WriterLock:
         # The leader epoch with which the log went to rest.
         self._epoch = -1
 
-    def check_usable(self) -> None:
+    def ensure_usable(self) -> None:
         """Open the log's files if it has rested. Raises the ``StorageError`` that fenced the log, or that of a file."""
         if self._segments.ownership.thread:
-            self._segments.ownership.check()
+            self._segments.ownership.check_current_thread()
         if self._durability.failed is not None:
             raise self._durability.failed
         self._used = True
         if self.resting:
-            self._fd = self._lock_again()
+            self._fd = self._reacquire()
             self.resting = False
             if self.on_wake is not None:
                 self.on_wake()
 
     def was_used(self) -> bool:
         """Whether the log was used since the last call."""
-        self._segments.ownership.check()
+        self._segments.ownership.check_current_thread()
         used, self._used = self._used, False
         return used
 
-    def rest(self, epoch: int) -> None:
+    def release_until_next_use(self, epoch: int) -> None:
         """Give up the lock until the next use."""
         self.release()
         self.resting, self._epoch = True, epoch
@@ -61,12 +61,12 @@ class WriterLock:
             self._store.files.close(self._fd)
         self._fd = -1
 
-    def _lock_again(self) -> int:
+    def _reacquire(self) -> int:
         """Raises ``StorageError`` if the log is in use elsewhere, or has changed."""
         store, active = self._store, self._segments.active
-        fd = take_lock(store)
+        fd = lock_directory(store)
         try:
-            state = store.decoded(names.STATE, State.decode, STATE_MAX)
+            state = store.read_decoded(names.STATE, State.decode, STATE_MAX)
             active.open_for_append()
             if (state.epoch if state else -1, store.files.size(active.fd)) != (self._epoch, active.size):
                 active.close()

@@ -23,14 +23,14 @@ FLOAT, _DOUBLE = struct.Struct("<f"), struct.Struct("<d")
 _IN_ONE_BYTE = [(byte >> 1) ^ -(byte & 1) for byte in range(0x80)]
 
 
-def read_whole(read: Read, data: bytes) -> Any:
+def read_whole_payload(read: Read, data: bytes) -> Any:
     value, end = read(data, 0)
     if end < len(data):
         raise PayloadError(f"{len(data) - end:,} bytes are left after the schema's last field")
     return value
 
 
-def _truncated(size: int, data: bytes, at: int) -> PayloadError:
+def _truncated_error(size: int, data: bytes, at: int) -> PayloadError:
     return PayloadError(f"{size:,} bytes are needed, and {len(data) - at:,} are left")
 
 
@@ -62,7 +62,7 @@ def read_index(count: int, what: str, data: bytes, at: int) -> tuple[int, int]:
 
 def read_fixed(size: int, data: bytes, at: int) -> tuple[bytes, int]:
     if not 0 <= size <= len(data) - at:
-        raise _truncated(size, data, at)
+        raise _truncated_error(size, data, at)
     return data[at : at + size], at + size
 
 
@@ -87,7 +87,7 @@ def read_string(data: bytes, at: int) -> tuple[str, int]:
 
 def _read_boolean(data: bytes, at: int) -> tuple[bool, int]:
     if at >= len(data):
-        raise _truncated(1, data, at)
+        raise _truncated_error(1, data, at)
     if data[at] > 1:
         raise PayloadError(f"the byte {data[at]} is no boolean")
     return data[at] == 1, at + 1
@@ -100,7 +100,7 @@ def _float_reader(layout: struct.Struct) -> Read:
         try:
             return unpack(data, at)[0], at + size
         except struct.error:
-            raise _truncated(size, data, at) from None
+            raise _truncated_error(size, data, at) from None
 
     return read
 
@@ -144,25 +144,25 @@ READERS: dict[str, Read] = {
 }
 
 
-def wrong_type(expected: str, value: object) -> TypeError:
+def wrong_type_error(expected: str, value: object) -> TypeError:
     return TypeError(f"expected {expected}, not {type(value).__name__}")
 
 
 def _write_null(out: bytearray, value: object) -> None:
     if value is not None:
-        raise wrong_type("None", value)
+        raise wrong_type_error("None", value)
 
 
 def _write_boolean(out: bytearray, value: object) -> None:
     if value is not True and value is not False:
-        raise wrong_type("bool", value)
+        raise wrong_type_error("bool", value)
     out.append(value)
 
 
 def write_long(out: bytearray, value: Any) -> None:
     if type(value) is not int:
         if isinstance(value, bool) or not hasattr(value, "__index__"):
-            raise wrong_type("int", value)
+            raise wrong_type_error("int", value)
         value = operator.index(value)
     if 0 <= value < 64:
         out.append(value << 1)
@@ -179,7 +179,7 @@ def write_long(out: bytearray, value: Any) -> None:
 def write_double(out: bytearray, value: Any) -> None:
     if type(value) is not float:
         if isinstance(value, bool) or not isinstance(value, Real):
-            raise wrong_type("float", value)
+            raise wrong_type_error("float", value)
         try:
             value = float(value)
         except OverflowError as cause:
@@ -189,7 +189,7 @@ def write_double(out: bytearray, value: Any) -> None:
 
 def _write_bytes(out: bytearray, value: Any) -> None:
     if not isinstance(value, bytes | bytearray | memoryview):
-        raise wrong_type("bytes", value)
+        raise wrong_type_error("bytes", value)
     data = bytes(value)
     write_long(out, len(data))
     out += data
@@ -197,7 +197,7 @@ def _write_bytes(out: bytearray, value: Any) -> None:
 
 def write_string(out: bytearray, value: Any) -> None:
     if not isinstance(value, str):
-        raise wrong_type("str", value)
+        raise wrong_type_error("str", value)
     data = value.encode()
     if (size := len(data)) < 64:
         out.append(size << 1)
@@ -226,13 +226,13 @@ WRITERS: dict[str, Write] = {
 }
 
 
-def encoded(kind: str, value: Any) -> bytes:
+def encode_primitive(kind: str, value: Any) -> bytes:
     """One value of a primitive type."""
     out = bytearray()
     WRITERS[kind](out, value)
     return bytes(out)
 
 
-def encoded_block(items: list[bytes]) -> bytes:
+def encode_block(items: list[bytes]) -> bytes:
     """An array or a map, from its encoded items."""
-    return encoded("long", len(items)) + b"".join(items) + b"\0" if items else b"\0"
+    return encode_primitive("long", len(items)) + b"".join(items) + b"\0" if items else b"\0"

@@ -10,7 +10,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from ..errors import PayloadError, shown
+from ..errors import PayloadError, format_json_preview
 from .types import Type
 
 Convert = Callable[[Any], Any]
@@ -32,7 +32,7 @@ _DIGITS_MAX = 1_000  # a longer decimal stays bytes: printing it takes quadratic
 _NUMBER = re.compile(r"[-+]?(\d{1,2000}(\.\d{0,2000})?|\.\d{1,2000})([eE][-+]?\d{1,3})?")
 
 
-def _since_epoch(moment: datetime) -> int:
+def _micros_since_epoch(moment: datetime) -> int:
     try:
         return (moment - _EPOCH) // _MICROSECOND
     except TypeError:
@@ -41,13 +41,13 @@ def _since_epoch(moment: datetime) -> int:
         ) from None
 
 
-def _since_local_epoch(moment: datetime) -> int:
+def _micros_since_local_epoch(moment: datetime) -> int:
     if moment.tzinfo is not None:
         raise ValueError(f"{moment} has a time zone, but the field is declared without one")
     return (moment - _LOCAL_EPOCH) // _MICROSECOND
 
 
-def _since_midnight(clock: time) -> int:
+def _micros_since_midnight(clock: time) -> int:
     if clock.tzinfo is not None:
         raise ValueError(f"{clock} has a time zone, which Avro's time of day cannot hold")
     return ((clock.hour * 60 + clock.minute) * 60 + clock.second) * 1_000_000 + clock.microsecond
@@ -59,7 +59,7 @@ def _time_of_day(microseconds: int) -> time:
     return (_LOCAL_EPOCH + _MICROSECOND * microseconds).time()
 
 
-def _readers(name: str, of_micros: Convert) -> dict[str, Convert]:
+def _readers_by_time_unit(name: str, of_micros: Convert) -> dict[str, Convert]:
     return {
         f"{name}-millis": lambda number: of_micros(number * 1000),
         f"{name}-micros": of_micros,
@@ -67,26 +67,26 @@ def _readers(name: str, of_micros: Convert) -> dict[str, Convert]:
     }
 
 
-def _writers(name: str, to_micros: Convert) -> dict[str, Convert]:
+def _writers_by_time_unit(name: str, to_micros: Convert) -> dict[str, Convert]:
     return {f"{name}-millis": lambda value: to_micros(value) // 1000, f"{name}-micros": to_micros}
 
 
 # By logical type. The functions raise ValueError or OverflowError.
 TO_TIME: dict[str, Convert] = {
     "date": lambda days: date.fromordinal(days + _FIRST_DAY),
-    **_readers("time", _time_of_day),
-    **_readers("timestamp", lambda micros: _EPOCH + _MICROSECOND * micros),
-    **_readers("local-timestamp", lambda micros: _LOCAL_EPOCH + _MICROSECOND * micros),
+    **_readers_by_time_unit("time", _time_of_day),
+    **_readers_by_time_unit("timestamp", lambda micros: _EPOCH + _MICROSECOND * micros),
+    **_readers_by_time_unit("local-timestamp", lambda micros: _LOCAL_EPOCH + _MICROSECOND * micros),
 }
 FROM_TIME: dict[str, Convert] = {
     "date": lambda day: day.toordinal() - _FIRST_DAY,
-    **_writers("time", _since_midnight),
-    **_writers("timestamp", _since_epoch),
-    **_writers("local-timestamp", _since_local_epoch),
+    **_writers_by_time_unit("time", _micros_since_midnight),
+    **_writers_by_time_unit("timestamp", _micros_since_epoch),
+    **_writers_by_time_unit("local-timestamp", _micros_since_local_epoch),
 }
 
 
-def from_decimal(precision: int, scale: int, number: Decimal) -> bytes:
+def decimal_to_bytes(precision: int, scale: int, number: Decimal) -> bytes:
     if not number.is_finite() or (number and number.adjusted() >= precision - scale):
         raise ValueError(f"{number} does not fit into {precision - scale} digits before the point")
     scaled = number.scaleb(scale, _EXACT)
@@ -96,7 +96,7 @@ def from_decimal(precision: int, scale: int, number: Decimal) -> bytes:
     return whole.to_bytes(whole.bit_length() // 8 + 1, "big", signed=True)
 
 
-def to_decimal(scale: int, data: bytes) -> Decimal:
+def bytes_to_decimal(scale: int, data: bytes) -> Decimal:
     if len(data) > DECIMAL_BYTES_MAX:
         raise ValueError(f"a decimal has {len(data)} bytes, and the limit is {DECIMAL_BYTES_MAX}")
     return Decimal(int.from_bytes(data, "big", signed=True)).scaleb(-scale, _EXACT)
@@ -113,7 +113,7 @@ def to_text(node: Type, raw: Any) -> str | None:
     if _is_decimal(node):
         if len(raw) > _DIGITS_MAX:
             raise PayloadError(f"a decimal of {len(raw):,} bytes is longer than its precision allows")
-        return format(to_decimal(node.properties.get("scale", 0), raw), "f")
+        return format(bytes_to_decimal(node.properties.get("scale", 0), raw), "f")
     return str(UUID(bytes=raw)) if _is_uuid(node) else None
 
 
@@ -126,14 +126,16 @@ def from_text(node: Type, value: Any) -> Any:
             kind = date if family == "date" else time if family == "time" else datetime
             return FROM_TIME[logical](kind.fromisoformat(value))
         except (ValueError, OverflowError):
-            raise PayloadError(f'{shown(value)} is no {logical}; write it as "{_EXAMPLES[family]}"') from None
+            raise PayloadError(
+                f'{format_json_preview(value)} is no {logical}; write it as "{_EXAMPLES[family]}"'
+            ) from None
     if _is_decimal(node):
         return _decimal_bytes(node, value)
     if _is_uuid(node):
         try:
             return UUID(str(value)).bytes
         except ValueError:
-            raise PayloadError(f"{shown(value)} is no UUID") from None
+            raise PayloadError(f"{format_json_preview(value)} is no UUID") from None
     return value
 
 
@@ -151,14 +153,14 @@ def _is_decimal(node: Type) -> bool:
 def _decimal_bytes(node: Type, value: Any) -> bytes:
     precision, scale = node.properties["precision"], node.properties.get("scale", 0)
     if not _NUMBER.fullmatch(str(value)):
-        raise PayloadError(f'{shown(value)} is no decimal; write it as "12.50"')
+        raise PayloadError(f'{format_json_preview(value)} is no decimal; write it as "12.50"')
     try:
-        unscaled = int.from_bytes(from_decimal(precision, scale, Decimal(str(value))), signed=True)
-        # For -128 this is one byte, and ``from_decimal`` gives two. Both must stay: a key's bytes choose its partition.
+        unscaled = int.from_bytes(decimal_to_bytes(precision, scale, Decimal(str(value))), signed=True)
+        # For -128 this is one byte, and ``decimal_to_bytes`` gives two. Both must stay: a key's bytes choose its partition.
         return unscaled.to_bytes(node.size or max(unscaled, ~unscaled).bit_length() // 8 + 1, signed=True)
     except ValueError:
         raise PayloadError(
-            f"{shown(value)} does not fit {precision} digits with {scale} of them after the point"
+            f"{format_json_preview(value)} does not fit {precision} digits with {scale} of them after the point"
         ) from None
     except OverflowError:
-        raise PayloadError(f"{shown(value)} does not fit {node.size} bytes") from None
+        raise PayloadError(f"{format_json_preview(value)} does not fit {node.size} bytes") from None

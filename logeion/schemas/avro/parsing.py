@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from ..errors import InvalidSchemaError, shortened, shown
-from .spelling import defined_at_first_use, full_name
+from ..errors import InvalidSchemaError, format_json_preview, shorten_text
+from .spelling import full_name, move_definitions_to_first_use
 from .types import NAMED, PRIMITIVES, Field, Type
 
 _NAME = re.compile(r"[^\W\d]\w*")
@@ -33,44 +33,47 @@ def parse_types(document: Any, known: dict[str, Type], stored: bool) -> tuple[Ty
 
     A ``stored`` schema may have names that today's libraries refuse.
     """
-    document = _well_formed(document, "")
+    document = _validate_structure(document, "")
     try:
         return _Builder(known, stored).build(document)
     except _UnknownTypeError:
-        return _Builder(known, stored).build(defined_at_first_use(document))
+        return _Builder(known, stored).build(move_definitions_to_first_use(document))
 
 
-def _invalid(path: str, what: str) -> InvalidSchemaError:
-    return InvalidSchemaError(f"field {shortened(path, 300)}: {what}" if path else what)
+def _invalid_schema_error(path: str, what: str) -> InvalidSchemaError:
+    return InvalidSchemaError(f"field {shorten_text(path, 300)}: {what}" if path else what)
 
 
-def _well_formed(node: Any, path: str) -> Any:
+def _validate_structure(node: Any, path: str) -> Any:
     """Checks that each type has the keys that it needs. ``{"type": "Name"}`` becomes the name."""
     if isinstance(node, str):
         return node
     if isinstance(node, list):
-        return [_well_formed(branch, path) for branch in node]
+        return [_validate_structure(branch, path) for branch in node]
     if not isinstance(node, dict) or not isinstance(kind := node.get("type"), str):
-        raise _invalid(path, f'{shown(node)} is no Avro type: write a name, a list, or an object with a name in "type"')
+        raise _invalid_schema_error(
+            path,
+            f'{format_json_preview(node)} is no Avro type: write a name, a list, or an object with a name in "type"',
+        )
     if kind not in _NEEDS and kind not in PRIMITIVES:
         return kind
     for key, expected in _NEEDS.get(kind, {}).items():
         if key not in node or not isinstance(node[key], expected) or isinstance(node[key], bool):
-            raise _invalid(path, f'the {kind} has no valid "{key}"')
+            raise _invalid_schema_error(path, f'the {kind} has no valid "{key}"')
     if not isinstance(node.get("namespace") or "", str):
-        raise _invalid(path, f"the namespace {shown(node['namespace'])} is no string")
+        raise _invalid_schema_error(path, f"the namespace {format_json_preview(node['namespace'])} is no string")
     node = {key: value for key, value in node.items() if key not in _FASTAVROS_OWN}
     if node.get("namespace", "") is None:
         del node["namespace"]
     if kind in ("array", "map"):
         (key,) = _NEEDS[kind]
-        node[key] = _well_formed(node[key], path)
+        node[key] = _validate_structure(node[key], path)
     elif kind in ("record", "error"):
         for field in node["fields"]:
             if not isinstance(field, dict) or not isinstance(field.get("name"), str) or "type" not in field:
-                raise _invalid(path, f'the field {shown(field)} needs a "name" and a "type"')
+                raise _invalid_schema_error(path, f'the field {format_json_preview(field)} needs a "name" and a "type"')
         node["fields"] = [
-            field | {"type": _well_formed(field["type"], f"{path}.{field['name']}".lstrip("."))}
+            field | {"type": _validate_structure(field["type"], f"{path}.{field['name']}".lstrip("."))}
             for field in node["fields"]
         ]
     return node
@@ -83,56 +86,60 @@ class _Builder:
         self._defined: dict[str, Type] = {}
 
     def build(self, document: Any) -> tuple[Type, dict[str, Type]]:
-        return self._type(document, "", ""), self._defined
+        return self._build_type(document, "", ""), self._defined
 
-    def _type(self, node: Any, namespace: str, path: str) -> Type:
+    def _build_type(self, node: Any, namespace: str, path: str) -> Type:
         if isinstance(node, list):
-            return self._union(node, namespace, path)
+            return self._build_union(node, namespace, path)
         name = full_name(node, namespace)
         if isinstance(node, str):
             found = Type(node) if node in PRIMITIVES else self._defined.get(name) or self._known.get(name)
             if found is None:
-                raise _UnknownTypeError(f"unknown type {shown(name)}; define it, or add a reference that defines it")
+                raise _UnknownTypeError(
+                    f"unknown type {format_json_preview(name)}; define it, or add a reference that defines it"
+                )
             return found
         kind = "record" if node["type"] == "error" else node["type"]
         # "doc" comes last, as in the texts that registries have stored: they find a schema by its text.
         keys = sorted(node, key=lambda key: key == "doc")
         built = Type(kind, properties={key: node[key] for key in keys if key not in _STRUCTURE})
         if kind in NAMED:
-            self._define(built, name, node, path)
+            self._define_named_type(built, name, node, path)
         if kind == "record":
             built.is_error = node["type"] == "error"
             for field in node["fields"]:
                 self._add_field(built, field, f"{path}.{field['name']}".lstrip("."))
         elif kind == "enum":
-            built.symbols = _symbols(node, path)
+            built.symbols = _parse_enum_symbols(node, path)
             built.symbols_in_order = tuple(built.symbols)
         elif kind == "fixed":
             built.size = node["size"]
             if not 0 <= built.size < 1 << 31:
-                raise _invalid(path, f"a fixed cannot have the size {shown(built.size)}")
+                raise _invalid_schema_error(path, f"a fixed cannot have the size {format_json_preview(built.size)}")
         elif kind in ("array", "map"):
-            built.inner = [self._type(node["items" if kind == "array" else "values"], namespace, path)]
+            built.inner = [self._build_type(node["items" if kind == "array" else "values"], namespace, path)]
         return built
 
-    def _union(self, node: list[Any], namespace: str, path: str) -> Type:
+    def _build_union(self, node: list[Any], namespace: str, path: str) -> Type:
         branches: dict[str, Type] = {}
-        for branch in (self._type(inner, namespace, path) for inner in node):
+        for branch in (self._build_type(inner, namespace, path) for inner in node):
             if branch.kind == "union":
-                raise _invalid(path, "a union cannot hold another union; join their branches")
-            if branch.label in branches:
-                raise _invalid(path, f"the union has {shortened(branch.label)} twice; remove one")
-            branches[branch.label] = branch
+                raise _invalid_schema_error(path, "a union cannot hold another union; join their branches")
+            if branch.branch_name in branches:
+                raise _invalid_schema_error(path, f"the union has {shorten_text(branch.branch_name)} twice; remove one")
+            branches[branch.branch_name] = branch
         return Type("union", inner=list(branches.values()))
 
-    def _define(self, built: Type, name: str, node: dict[str, Any], path: str) -> None:
+    def _define_named_type(self, built: Type, name: str, node: dict[str, Any], path: str) -> None:
         built.name = name.removeprefix(".")
         for part in built.name.split("."):
             self._check_name(part, path)
         if built.name in PRIMITIVES or built.name in self._defined:
-            raise _invalid(path, f"the name {shown(built.name)} is taken; choose another name")
+            raise _invalid_schema_error(
+                path, f"the name {format_json_preview(built.name)} is taken; choose another name"
+            )
         # As in Java, a dot in front of an alias means nothing.
-        aliases = [alias.removeprefix(".") for alias in _aliases(node, path)]
+        aliases = [alias.removeprefix(".") for alias in _parse_aliases(node, path)]
         built.aliases = [
             alias if "." in alias or not built.namespace else f"{built.namespace}.{alias}" for alias in aliases
         ]
@@ -141,36 +148,43 @@ class _Builder:
     def _add_field(self, record: Type, node: dict[str, Any], path: str) -> None:
         self._check_name(node["name"], path)
         if node["name"] in record.fields:
-            raise _invalid(path, "the record has two fields of this name; rename one")
+            raise _invalid_schema_error(path, "the record has two fields of this name; rename one")
         if str(node.get("order", "ignore")).lower() not in ("ascending", "descending", "ignore"):
-            raise _invalid(path, 'the "order" must be ascending, descending or ignore')
+            raise _invalid_schema_error(path, 'the "order" must be ascending, descending or ignore')
         properties = {key: value for key, value in node.items() if key not in ("name", "type", "aliases")}
         record.fields[node["name"]] = Field(
-            self._type(node["type"], record.namespace, path), _aliases(node, path), properties
+            self._build_type(node["type"], record.namespace, path), _parse_aliases(node, path), properties
         )
 
     def _check_name(self, name: str, path: str) -> None:
         if not (name if self._stored else _NAME.fullmatch(name)):
-            raise _invalid(path, f"{shown(name)} is no Avro name: use letters, digits and _, and no digit first")
+            raise _invalid_schema_error(
+                path, f"{format_json_preview(name)} is no Avro name: use letters, digits and _, and no digit first"
+            )
 
 
-def _symbols(node: dict[str, Any], path: str) -> dict[str, int]:
+def _parse_enum_symbols(node: dict[str, Any], path: str) -> dict[str, int]:
     symbols: dict[str, int] = {}
     for symbol in node["symbols"]:
         if not isinstance(symbol, str) or not _SYMBOL.fullmatch(symbol):
-            raise _invalid(
-                path, f"{shown(symbol)} is no Avro symbol: use A to Z, a to z, digits and _, and no digit first"
+            raise _invalid_schema_error(
+                path,
+                f"{format_json_preview(symbol)} is no Avro symbol: use A to Z, a to z, digits and _, and no digit first",
             )
         if symbol in symbols:
-            raise _invalid(path, f"the enum has {shown(symbol)} twice; its symbols must be unique")
+            raise _invalid_schema_error(
+                path, f"the enum has {format_json_preview(symbol)} twice; its symbols must be unique"
+            )
         symbols[symbol] = len(symbols)
     if "default" in node and node["default"] not in node["symbols"]:
-        raise _invalid(path, f"the default {shown(node['default'])} is none of the enum's symbols")
+        raise _invalid_schema_error(
+            path, f"the default {format_json_preview(node['default'])} is none of the enum's symbols"
+        )
     return symbols
 
 
-def _aliases(node: dict[str, Any], path: str) -> list[str]:
+def _parse_aliases(node: dict[str, Any], path: str) -> list[str]:
     aliases = node.get("aliases", [])
     if not isinstance(aliases, list) or not all(isinstance(alias, str) for alias in aliases):
-        raise _invalid(path, 'the "aliases" must be a list of names')
+        raise _invalid_schema_error(path, 'the "aliases" must be a list of names')
     return list(dict.fromkeys(aliases))

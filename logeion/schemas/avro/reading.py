@@ -12,7 +12,7 @@ from typing import Any
 
 from ..errors import PayloadError
 from ..limits import PAYLOAD_DEPTH_MAX, VALUES_WITHOUT_BYTES_MAX
-from .binary import FLOAT, READERS, block_reader, read_fixed, read_index, read_string, read_whole
+from .binary import FLOAT, READERS, block_reader, read_fixed, read_index, read_string, read_whole_payload
 from .logical import to_text
 from .types import Type
 
@@ -20,9 +20,9 @@ from .types import Type
 _VALUES_PER_BYTE = 8
 
 
-def read(root: Type, payload: bytes, keep: bool) -> Any:
+def read_payload(root: Type, payload: bytes, keep: bool) -> Any:
     """The payload's value. Without ``keep`` the payload is only checked, and no array or map is built."""
-    return read_whole(partial(_Reader(len(payload), keep).value, root, 0), payload)
+    return read_whole_payload(partial(_Reader(len(payload), keep).read_value, root, 0), payload)
 
 
 class _Reader:
@@ -30,7 +30,7 @@ class _Reader:
         self._keep = keep
         self._values_left = VALUES_WITHOUT_BYTES_MAX + _VALUES_PER_BYTE * size
 
-    def value(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
+    def read_value(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
         self._values_left -= 1
         if self._values_left < 0:
             raise PayloadError(f"the payload holds more values than its {len(data):,} bytes allow")
@@ -42,29 +42,31 @@ class _Reader:
             value, at = read_fixed(node.size, data, at) if kind == "fixed" else READERS[kind](data, at)
             if kind == "int" and not -(1 << 31) <= value < 1 << 31:
                 raise PayloadError(f"{value} is too large for an int")
-            return _for_json(node, value) if self._keep else None, at
+            return _to_json_value(node, value) if self._keep else None, at
         if kind == "enum":
             index, at = read_index(len(node.symbols), "symbol", data, at)
             return node.symbols_in_order[index], at
         if kind == "union":
             index, at = read_index(len(node.inner), "branch", data, at)
             branch = node.inner[index]
-            value, at = self.value(branch, depth, data, at)
-            return {branch.label: value} if self._keep and branch.kind != "null" and is_ambiguous(node) else value, at
+            value, at = self.read_value(branch, depth, data, at)
+            return {branch.branch_name: value} if self._keep and branch.kind != "null" and is_ambiguous_union(
+                node
+            ) else value, at
         if depth >= PAYLOAD_DEPTH_MAX:
             raise PayloadError(f"the payload is nested more than {PAYLOAD_DEPTH_MAX} levels deep")
-        return (self._record if kind == "record" else self._collection)(node, depth + 1, data, at)
+        return (self._read_record if kind == "record" else self._read_array_or_map)(node, depth + 1, data, at)
 
-    def _record(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
+    def _read_record(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
         values = {}
         for name, field in node.fields.items():
             try:
-                values[name], at = self.value(field.type, depth, data, at)
+                values[name], at = self.read_value(field.type, depth, data, at)
             except PayloadError as error:
-                raise error.within(name) from None
+                raise error.prepend_path(name) from None
         return values, at
 
-    def _collection(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
+    def _read_array_or_map(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
         is_map, indexes = node.kind == "map", itertools.count()
 
         def read_items(data: bytes, at: int, count: int, items: list[Any]) -> int:
@@ -73,9 +75,9 @@ class _Reader:
             for _ in range(count):
                 key, at = read_string(data, at) if is_map else (next(indexes), at)
                 try:
-                    value, at = self.value(node.inner[0], depth, data, at)
+                    value, at = self.read_value(node.inner[0], depth, data, at)
                 except PayloadError as error:
-                    raise error.within(key) from None
+                    raise error.prepend_path(key) from None
                 if self._keep:
                     items.append((key, value) if is_map else value)
             return at
@@ -84,12 +86,12 @@ class _Reader:
         return dict(items) if is_map else items, at
 
 
-def is_ambiguous(union: Type) -> bool:
+def is_ambiguous_union(union: Type) -> bool:
     """Whether a value needs its branch's name. ``["null", X]`` does not."""
     return len(union.inner) > 2 or (len(union.inner) == 2 and "null" not in (union.inner[0].kind, union.inner[1].kind))
 
 
-def _for_json(node: Type, value: Any) -> Any:
+def _to_json_value(node: Type, value: Any) -> Any:
     if node.properties and (text := to_text(node, value)):
         return text
     if type(value) is float:

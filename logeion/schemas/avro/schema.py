@@ -6,13 +6,13 @@ import contextlib
 from collections.abc import Mapping, Sequence
 from typing import Any, Self
 
-from ..errors import InvalidSchemaError, PayloadError, shortened
+from ..errors import InvalidSchemaError, PayloadError, shorten_text
 from ..limits import dump_json, load_json
-from ..schema import Incompatibility, Roles, Schema, Spellings, with_theirs
-from .binary import encoded, read_long
+from ..schema import Incompatibility, Roles, Schema, Spellings, transitive_references
+from .binary import encode_primitive, read_long
 from .parsing import parse_types
 from .printing import Printer
-from .reading import read
+from .reading import read_payload
 from .resolution import Resolution
 from .spelling import without_comments
 from .types import Type
@@ -25,7 +25,7 @@ class AvroSchema(Schema):
     def __init__(self, text: str, references: Mapping[str, Schema], stored: bool) -> None:
         super().__init__(references)
         self._referenced: dict[str, Type] = {}
-        for _, reference in with_theirs(references):
+        for _, reference in transitive_references(references):
             assert isinstance(reference, AvroSchema)
             self._referenced |= reference._defined
         root, defined = parse_types(load_json(without_comments(text)), self._referenced, stored)
@@ -33,31 +33,31 @@ class AvroSchema(Schema):
         self._defined: dict[str, Type] = defined
         if not stored:
             self._check_defaults()
-        self.text: str = self._printed(normalize=False)
+        self.text: str = self._format_schema(normalize=False)
 
-    def normalized(self) -> str:
-        return self._printed(normalize=True)
+    def normalized_text(self) -> str:
+        return self._format_schema(normalize=True)
 
-    def spellings(self, normalize: bool) -> Spellings:
+    def equivalent_texts(self, normalize: bool) -> Spellings:
         """A generated class holds its schema with the referenced types written out, and Java drops some properties."""
-        text, javas = self._printed(normalize), self._printed(normalize, as_java=True)
+        text, javas = self._format_schema(normalize), self._format_schema(normalize, as_java=True)
         offers = [text, javas]
         if self._referenced:
             with contextlib.suppress(RecursionError):  # no request can hold a text of that depth
-                offers += [dump_json(Printer((), normalize, java).document(self.root)) for java in (False, True)]
+                offers += [dump_json(Printer((), normalize, java).type_to_json(self.root)) for java in (False, True)]
         return Spellings(offers, [text], [javas])
 
     def record_name(self, indexes: Sequence[int] = (0,)) -> str | None:
         return self.root.name or None
 
-    def cannot_read(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:
-        return Resolution(roles).reasons(self.root, writer.root)
+    def incompatibilities_with(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:
+        return Resolution(roles).find_incompatibilities(self.root, writer.root)
 
     def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
-        return read(self.root, self.with_length(payload), keep=True)
+        return read_payload(self.root, self.with_length_prefix(payload), keep=True)
 
     def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
-        read(self.root, self.with_length(payload), keep=False)
+        read_payload(self.root, self.with_length_prefix(payload), keep=False)
 
     def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
         payload = Writer().write(self.root, value)
@@ -65,7 +65,7 @@ class AvroSchema(Schema):
             return payload
         bare = payload[read_long(payload, 0)[1] :]
         # One more byte of the sign keeps the number, and cannot be taken for its length.
-        return (b"\xff" if bare[0] >= 0x80 else b"\0") + bare if self._has_length(bare) else bare
+        return (b"\xff" if bare[0] >= 0x80 else b"\0") + bare if self._has_length_prefix(bare) else bare
 
     @property
     def is_single_decimal(self) -> bool:
@@ -74,19 +74,23 @@ class AvroSchema(Schema):
         is_decimal = self.root.kind == "bytes" and properties.get("logicalType") == "decimal"
         return is_decimal and properties.keys() <= {"logicalType", "precision", "scale"}
 
-    def with_length(self, payload: bytes) -> bytes:
+    def with_length_prefix(self, payload: bytes) -> bytes:
         """The payload as Avro specifies it. Confluent's serializers write top-level ``bytes`` without their length."""
-        return encoded("bytes", payload) if self.root.kind == "bytes" and not self._has_length(payload) else payload
-
-    def _has_length(self, payload: bytes) -> bool:
-        """Logeion's client writes a single decimal with its length. Only a decimal above 63 bytes needs two for it."""
-        return self.is_single_decimal and any(
-            payload[size:] and encoded("bytes", payload[size:]) == payload for size in (1, 2)
+        return (
+            encode_primitive("bytes", payload)
+            if self.root.kind == "bytes" and not self._has_length_prefix(payload)
+            else payload
         )
 
-    def _printed(self, normalize: bool, as_java: bool = False) -> str:
+    def _has_length_prefix(self, payload: bytes) -> bool:
+        """Logeion's client writes a single decimal with its length. Only a decimal above 63 bytes needs two for it."""
+        return self.is_single_decimal and any(
+            payload[size:] and encode_primitive("bytes", payload[size:]) == payload for size in (1, 2)
+        )
+
+    def _format_schema(self, normalize: bool, as_java: bool = False) -> str:
         elsewhere = [named for name, named in self._referenced.items() if name not in self._defined]
-        return dump_json(Printer(elsewhere, normalize, as_java).document(self.root))
+        return dump_json(Printer(elsewhere, normalize, as_java).type_to_json(self.root))
 
     def _check_defaults(self) -> None:
         writer = Writer()
@@ -97,6 +101,6 @@ class AvroSchema(Schema):
                         writer.write(field.type, field.properties["default"], plain=True)
                 except PayloadError as error:
                     raise InvalidSchemaError(
-                        f"field {shortened(name)} of {shortened(record.name)}: the default does not fit the type "
+                        f"field {shorten_text(name)} of {shorten_text(record.name)}: the default does not fit the type "
                         f'({error}); change the default, or for null make the type a union with "null"'
                     ) from None

@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-from ..errors import InvalidSchemaError, shown
-from ..limits import SCHEMA_DEPTH_MAX, is_deeper, too_deep
+from ..errors import InvalidSchemaError, format_json_preview
+from ..limits import SCHEMA_DEPTH_MAX, exceeds_depth, too_deep_error
 from .types import NAMED, PRIMITIVES
 
 _COMMENT = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"?|(//[^\r\n]*|/\*.*?\*/)|/\*.*', re.DOTALL)
@@ -20,30 +20,30 @@ def without_comments(text: str) -> str:
     return _COMMENT.sub(lambda token: re.sub(".", " ", token[0]) if token[1] else token[0], text)
 
 
-def defined_at_first_use(document: Any) -> Any:
+def move_definitions_to_first_use(document: Any) -> Any:
     """A well-formed schema, with each definition moved to the first place that names its type."""
     waiting: dict[str, dict[str, Any]] = {}
 
-    def collect(node: Any, namespace: str) -> None:
+    def collect_definitions(node: Any, namespace: str) -> None:
         if (name := full_name(node, namespace)) and isinstance(node, dict):
             if name in waiting:
-                raise InvalidSchemaError(f"the name {shown(name)} is taken; choose another name")
+                raise InvalidSchemaError(f"the name {format_json_preview(name)} is taken; choose another name")
             namespace, _, short = name.rpartition(".")
             waiting[name] = node | {"name": short, "namespace": namespace}
-        _with_parts(node, namespace, collect)
+        _map_child_types(node, namespace, collect_definitions)
 
-    def place(node: Any, namespace: str) -> Any:
+    def inline_definitions(node: Any, namespace: str) -> Any:
         if (name := full_name(node, namespace)) in waiting:
-            return _with_parts(waiting.pop(name), name.rpartition(".")[0], place)
-        return name or _with_parts(node, namespace, place)
+            return _map_child_types(waiting.pop(name), name.rpartition(".")[0], inline_definitions)
+        return name or _map_child_types(node, namespace, inline_definitions)
 
-    collect(document, "")
+    collect_definitions(document, "")
     try:
-        moved = place(document, "")
+        moved = inline_definitions(document, "")
     except RecursionError:
-        raise too_deep() from None
-    if is_deeper(moved, SCHEMA_DEPTH_MAX):
-        raise too_deep()
+        raise too_deep_error() from None
+    if exceeds_depth(moved, SCHEMA_DEPTH_MAX):
+        raise too_deep_error()
     return moved
 
 
@@ -56,7 +56,7 @@ def full_name(node: Any, namespace: str) -> str:
     return str(node) if "." in node or not namespace else f"{namespace}.{node}"
 
 
-def _with_parts(node: Any, namespace: str, change: Callable[[Any, str], Any]) -> Any:
+def _map_child_types(node: Any, namespace: str, change: Callable[[Any, str], Any]) -> Any:
     if isinstance(node, list):
         return [change(branch, namespace) for branch in node]
     if isinstance(node, str):

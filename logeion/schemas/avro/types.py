@@ -23,7 +23,7 @@ class Type:
     is_error: bool = False  # a record that was declared as "error"
 
     @property
-    def label(self) -> str:
+    def branch_name(self) -> str:
         """The name by which a union knows this branch."""
         return self.name or self.kind
 

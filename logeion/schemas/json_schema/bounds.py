@@ -26,44 +26,52 @@ _KEYWORDS = {
 }
 
 
-def stricter(keywords: dict[str, Any], shape: Shape) -> Iterator[str]:
+def stricter_keywords(keywords: dict[str, Any], shape: Shape) -> Iterator[str]:
     """Those of the reader's keywords that may refuse a value of the shape."""
     for keyword in _KEYWORDS.get(shape.kind, ()):
-        if keyword in keywords and not _lets_pass(keyword, keywords[keyword], shape):
+        if keyword in keywords and not _keyword_accepts_shape(keyword, keywords[keyword], shape):
             yield keyword
 
 
-def matches(pattern: str, name: str) -> bool:
-    return _validator(dump_json({"pattern": pattern})).is_valid(name)
+def matches_pattern(pattern: str, name: str) -> bool:
+    return _compile_validator(dump_json({"pattern": pattern})).is_valid(name)
 
 
 @lru_cache(maxsize=64)
-def _validator(schema: str) -> jsonschema_rs.Validator:
+def _compile_validator(schema: str) -> jsonschema_rs.Validator:
     return jsonschema_rs.Draft7Validator(schema, pattern_options=PATTERNS)
 
 
-def _lets_pass(keyword: str, limit: Any, shape: Shape) -> bool:
-    if limit in shape.all(keyword):
+def _keyword_accepts_shape(keyword: str, limit: Any, shape: Shape) -> bool:
+    if limit in shape.keyword_values(keyword):
         return True
     if shape.only:
-        return _validator(dump_json({keyword: limit})).is_valid(shape.only[0])
+        return _compile_validator(dump_json({keyword: limit})).is_valid(shape.only[0])
     if keyword == "pattern":
         return False
     if keyword == "uniqueItems":
         return not limit
     if keyword == "multipleOf":
-        steps = shape.all(keyword) + [1] * (shape.kind == "integer")
+        steps = shape.keyword_values(keyword) + [1] * (shape.kind == "integer")
         return any(Fraction(str(step)) % Fraction(str(limit)) == 0 for step in steps)
     if keyword in _NUMBERS:
         sign = 1 if keyword.endswith("inimum") else -1
-        return _least(shape, sign) >= (sign * limit, keyword.startswith("exclusive"))
-    return bool(shape.bound(keyword) >= limit if keyword.startswith("min") else shape.bound(keyword) <= limit)
+        return _lower_bound(shape, sign) >= (sign * limit, keyword.startswith("exclusive"))
+    return bool(
+        shape.strictest_bound(keyword) >= limit
+        if keyword.startswith("min")
+        else shape.strictest_bound(keyword) <= limit
+    )
 
 
-def _least(shape: Shape, sign: int) -> tuple[float, bool]:
+def _lower_bound(shape: Shape, sign: int) -> tuple[float, bool]:
     """The shape's lower bound, and whether the bound is exclusive. The sign -1 mirrors the upper bound."""
     inclusive, exclusive = _NUMBERS[:2] if sign > 0 else _NUMBERS[2:4]
-    found = [(sign * limit, keyword == exclusive) for keyword in (inclusive, exclusive) for limit in shape.all(keyword)]
+    found = [
+        (sign * limit, keyword == exclusive)
+        for keyword in (inclusive, exclusive)
+        for limit in shape.keyword_values(keyword)
+    ]
     if shape.kind == "integer":
         found = [(math.floor(limit) + 1 if excluded else math.ceil(limit), False) for limit, excluded in found]
     return max(found, default=(-math.inf, False))

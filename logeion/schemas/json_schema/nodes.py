@@ -11,7 +11,7 @@ from urllib.parse import quote, unquote, urldefrag, urljoin
 
 import jsonschema_rs
 
-from ..errors import InvalidSchemaError, shown
+from ..errors import InvalidSchemaError, format_json_preview
 
 # The address of a schema without an "$id". Nothing is ever fetched, from here or from elsewhere.
 BASE = "https://schema.invalid/"
@@ -64,10 +64,10 @@ class _Place(NamedTuple):
     draft: int
 
 
-def strictly_spelled(value: Any, draft: int = 7) -> Any:
+def normalize_for_validator(value: Any, draft: int = 7) -> Any:
     """A copy without the habits of other validators that the library refuses, such as ``#/Box<String>``."""
     if isinstance(value, list):
-        return [strictly_spelled(inner, draft) for inner in value]
+        return [normalize_for_validator(inner, draft) for inner in value]
     if not isinstance(value, dict):
         return value
     copy = dict(value)
@@ -78,9 +78,9 @@ def strictly_spelled(value: Any, draft: int = 7) -> Any:
         copy["$schema"] = _DRAFTS[draft]
     for key, inner in copy.items():
         if key in _NAMING and isinstance(inner, dict):
-            copy[key] = {name: strictly_spelled(named, draft) for name, named in inner.items()}
+            copy[key] = {name: normalize_for_validator(named, draft) for name, named in inner.items()}
         elif key not in _DATA:
-            copy[key] = strictly_spelled(inner, draft)
+            copy[key] = normalize_for_validator(inner, draft)
     if isinstance(copy.get("$ref"), str):
         address, mark, fragment = copy["$ref"].partition("#")
         copy["$ref"] = address + mark + quote(fragment, safe="/%$")
@@ -90,46 +90,46 @@ def strictly_spelled(value: Any, draft: int = 7) -> Any:
         if anchor := re.fullmatch(r"#([A-Za-z][\w.-]*)", own, re.ASCII):
             copy.setdefault("$anchor", anchor[1])
     if isinstance(copy.get("pattern"), str):
-        copy["pattern"] = _strict_pattern(copy["pattern"])
+        copy["pattern"] = _escape_lenient_pattern(copy["pattern"])
     if isinstance(patterns := copy.get("patternProperties"), dict):
-        strict = {_strict_pattern(pattern): inner for pattern, inner in patterns.items()}
+        strict = {_escape_lenient_pattern(pattern): inner for pattern, inner in patterns.items()}
         copy["patternProperties"] = strict if len(strict) == len(patterns) else patterns
     return copy
 
 
-def _strict_pattern(pattern: str) -> str:
+def _escape_lenient_pattern(pattern: str) -> str:
     r"""With a backslash for each bracket that opens or closes nothing, and for the hyphen in ``[\w-.]``."""
 
-    def strict(token: re.Match[str]) -> str:
+    def escape_token(token: re.Match[str]) -> str:
         if token[0].startswith("["):
             return re.sub(r"(\\[wds])-(?!\])|\\.", lambda m: rf"{m[1]}\-" if m[1] else m[0], token[0])
         return f"\\{token[0]}" if len(token[0]) == 1 else token[0]
 
-    return _PATTERN_PART.sub(strict, pattern)
+    return _PATTERN_PART.sub(escape_token, pattern)
 
 
-def draft_of(document: Any, otherwise: int = 7) -> int:
+def detect_draft_version(document: Any, otherwise: int = 7) -> int:
     """Confluent's clients leave ``$schema`` out and mean draft 7."""
     declared = document.get("$schema") if isinstance(document, dict) else None
     return next((draft for draft, address in _DRAFTS.items() if address == declared), otherwise)
 
 
-def base_of(schema: Any, outer: str, draft: int) -> str:
+def base_uri_of(schema: Any, outer: str, draft: int) -> str:
     """The address against which the references within this schema are resolved."""
     own = schema.get("id" if draft == 4 else "$id") if isinstance(schema, dict) else None
-    return joined(outer, own)[0] if isinstance(own, str) else outer
+    return resolve_reference_uri(outer, own)[0] if isinstance(own, str) else outer
 
 
-def joined(base: str, reference: str) -> tuple[str, str]:
+def resolve_reference_uri(base: str, reference: str) -> tuple[str, str]:
     """The address and the fragment that a reference means."""
     try:
         address, fragment = urldefrag(reference)
         return urljoin(base, address), unquote(fragment)
     except ValueError:
-        raise InvalidSchemaError(f"{shown(reference)} is no valid address of a schema") from None
+        raise InvalidSchemaError(f"{format_json_preview(reference)} is no valid address of a schema") from None
 
 
-def graph(document: Any, referenced: Mapping[str, Any]) -> Node:
+def build_schema_graph(document: Any, referenced: Mapping[str, Any]) -> Node:
     """The root's node. ``referenced`` has the other documents, by their addresses.
 
     Raises InvalidSchemaError, or the library's ValidationError for a keyword with a wrong value.
@@ -142,41 +142,43 @@ class _Graph:
         self._named: dict[tuple[str, str], _Place] = {}
         self._nodes: dict[int, Node] = {}
         self._empty: list[tuple[Node, _Place]] = []
-        draft = draft_of(document)
+        draft = detect_draft_version(document)
         for address, other in (*referenced.items(), (BASE, document)):
-            place = self._named[address, ""] = _inner(_Place(None, address, draft_of(other, draft)), other)
-            self._note_names(place)
-        self.root = self._checked(self._named[BASE, ""])
+            place = self._named[address, ""] = _subschema_location(
+                _Place(None, address, detect_draft_version(other, draft)), other
+            )
+            self._register_ids_and_anchors(place)
+        self.root = self._validate_and_get_node(self._named[BASE, ""])
         while self._empty:
-            self._fill(*self._empty.pop())
+            self._fill_keywords(*self._empty.pop())
         try:
-            TopologicalSorter({node: list(_in_place(node)) for node in self._nodes.values()}).prepare()
+            TopologicalSorter({node: list(_in_place_subschemas(node)) for node in self._nodes.values()}).prepare()
         except CycleError:
             raise InvalidSchemaError(
                 'a "$ref" leads back to itself for the same value; recurse only within properties or items'
             ) from None
 
-    def _note_names(self, place: _Place) -> None:
+    def _register_ids_and_anchors(self, place: _Place) -> None:
         schema = place.schema
         if isinstance(schema, dict):
             own = schema.get("id" if place.draft == 4 else "$id")
             if isinstance(own, str):
-                self._named[place.base, joined(place.base, own)[1]] = place
+                self._named[place.base, resolve_reference_uri(place.base, own)[1]] = place
             for anchor in (schema.get("$anchor"), schema.get("$dynamicAnchor")):
                 if isinstance(anchor, str):
                     self._named[place.base, anchor] = place
             schema = [value for key, value in schema.items() if key not in _DATA]
         for value in schema if isinstance(schema, list) else ():
             if isinstance(value, dict | list):
-                self._note_names(_inner(place, value))
+                self._register_ids_and_anchors(_subschema_location(place, value))
 
-    def _checked(self, place: _Place) -> Node:
+    def _validate_and_get_node(self, place: _Place) -> Node:
         """The node for the root or for the target of a ``$ref``. A target may lie where no draft expects a schema."""
         if id(place.schema) not in self._nodes and isinstance(place.schema, dict):
             jsonschema_rs.meta.validate(place.schema | {"$schema": _DRAFTS[place.draft]})
-        return self._node(place)
+        return self._get_or_add_node(place)
 
-    def _node(self, place: _Place) -> Node:
+    def _get_or_add_node(self, place: _Place) -> Node:
         if not isinstance(place.schema, dict):
             return ANYTHING if place.schema else NOTHING
         if id(place.schema) not in self._nodes:
@@ -185,52 +187,58 @@ class _Graph:
             self._empty.append((node, place))
         return self._nodes[id(place.schema)]
 
-    def _fill(self, node: Node, place: _Place) -> None:
+    def _fill_keywords(self, node: Node, place: _Place) -> None:
         reference = place.schema.get("$ref")
         if not isinstance(reference, str | None):  # draft 4 lets that pass
-            raise InvalidSchemaError(f'the "$ref" {shown(reference)} is no string')
+            raise InvalidSchemaError(f'the "$ref" {format_json_preview(reference)} is no string')
         # Up to draft 7 a "$ref" hides its neighbours.
-        keywords = {} if reference is not None and place.draft <= 7 else _as_2020(place.schema, place.draft)
+        keywords = (
+            {} if reference is not None and place.draft <= 7 else _upgrade_to_draft_2020(place.schema, place.draft)
+        )
         for keyword, value in keywords.items():
             if keyword in _ONE:
-                keywords[keyword] = self._node(_inner(place, value))
+                keywords[keyword] = self._get_or_add_node(_subschema_location(place, value))
             elif keyword in _LIST:
-                keywords[keyword] = [self._node(_inner(place, inner)) for inner in value]
+                keywords[keyword] = [self._get_or_add_node(_subschema_location(place, inner)) for inner in value]
             elif keyword in _BY_NAME:
-                keywords[keyword] = {name: self._node(_inner(place, inner)) for name, inner in value.items()}
+                keywords[keyword] = {
+                    name: self._get_or_add_node(_subschema_location(place, inner)) for name, inner in value.items()
+                }
         if reference is not None:
-            keywords["allOf"] = [self._target(place, reference), *keywords.get("allOf", ())]
+            keywords["allOf"] = [self._resolve_ref(place, reference), *keywords.get("allOf", ())]
         if not keywords.keys() & (_IN_PLACE | {"contains", "$dynamicRef", "$recursiveRef"}):
             for late, plain in (("unevaluatedProperties", "additionalProperties"), ("unevaluatedItems", "items")):
                 if late in keywords:
                     keywords.setdefault(plain, keywords.pop(late))
         node.keywords = keywords
 
-    def _target(self, place: _Place, reference: str) -> Node:
-        address, fragment = joined(place.base, reference)
+    def _resolve_ref(self, place: _Place, reference: str) -> Node:
+        address, fragment = resolve_reference_uri(place.base, reference)
         steps = fragment.split("/")[1:] if fragment.startswith("/") else []
         try:
             target = self._named[address, "" if steps else fragment]
             for step in steps:
                 key = int(step) if isinstance(target.schema, list) else step.replace("~1", "/").replace("~0", "~")
-                target = _inner(target, target.schema[key])
+                target = _subschema_location(target, target.schema[key])
         except (LookupError, TypeError, ValueError):
             if address.startswith(("http://json-schema.org/", "https://json-schema.org/")):
                 return Node({"$dynamicRef": reference})  # the validator knows the drafts' own schemas
             raise InvalidSchemaError(
-                f'the "$ref" {shown(reference)} leads nowhere. No file or address is ever opened: '
+                f'the "$ref" {format_json_preview(reference)} leads nowhere. No file or address is ever opened: '
                 "register that schema, and list it in the references under this name"
             ) from None
         if not isinstance(target.schema, dict | bool):
-            raise InvalidSchemaError(f'the "$ref" {shown(reference)} leads to {shown(target.schema)}, not to a schema')
-        return self._checked(target)
+            raise InvalidSchemaError(
+                f'the "$ref" {format_json_preview(reference)} leads to {format_json_preview(target.schema)}, not to a schema'
+            )
+        return self._validate_and_get_node(target)
 
 
-def _inner(outer: _Place, schema: Any) -> _Place:
-    return _Place(schema, base_of(schema, outer.base, outer.draft), outer.draft)
+def _subschema_location(outer: _Place, schema: Any) -> _Place:
+    return _Place(schema, base_uri_of(schema, outer.base, outer.draft), outer.draft)
 
 
-def _as_2020(schema: dict[str, Any], draft: int) -> dict[str, Any]:
+def _upgrade_to_draft_2020(schema: dict[str, Any], draft: int) -> dict[str, Any]:
     keywords = {key: value for key, value in schema.items() if _FIRST_DRAFT.get(key, 9999) <= draft}
     if isinstance(keywords.get("items"), list):
         keywords["prefixItems"], keywords["items"] = keywords["items"], schema.get("additionalItems", True)
@@ -244,20 +252,22 @@ def _as_2020(schema: dict[str, Any], draft: int) -> dict[str, Any]:
         keywords["type"] = [keywords["type"]]
     if "const" in keywords:
         only = keywords.pop("const")
-        keywords["enum"] = [only] if identity(only) in map(identity, keywords.get("enum", [only])) else []
+        keywords["enum"] = (
+            [only] if json_equality_key(only) in map(json_equality_key, keywords.get("enum", [only])) else []
+        )
     return keywords
 
 
-def _in_place(node: Node) -> Iterator[Node]:
+def _in_place_subschemas(node: Node) -> Iterator[Node]:
     for keyword in node.keywords.keys() & _IN_PLACE:
         value = node.keywords[keyword]
         yield from [value] if keyword in _ONE else value if keyword in _LIST else value.values()
 
 
-def identity(value: Any) -> Any:
+def json_equality_key(value: Any) -> Any:
     """A key by which JSON's values are equal: 1 equals 1.0, but not true."""
     if isinstance(value, list):
-        return tuple(map(identity, value))
+        return tuple(map(json_equality_key, value))
     if isinstance(value, dict):
-        return frozenset((name, identity(inner)) for name, inner in value.items())
+        return frozenset((name, json_equality_key(inner)) for name, inner in value.items())
     return (bool, value) if isinstance(value, bool) else value

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from ..limits import Budget
-from .nodes import Node, identity
+from .nodes import Node, json_equality_key
 
 # A "number" is an integer or a fraction.
 _KINDS = ("null", "boolean", "integer", "fraction", "string", "array", "object")
@@ -21,21 +21,23 @@ class Shape(NamedTuple):
     kind: str
     only: tuple[Any, ...] = ()
 
-    def all(self, keyword: str) -> list[Any]:
+    def keyword_values(self, keyword: str) -> list[Any]:
         return [part.keywords[keyword] for part in self.parts if keyword in part.keywords]
 
-    def bound(self, keyword: str) -> float:
+    def strictest_bound(self, keyword: str) -> float:
         """The strictest of the parts' values for a keyword such as minLength or maxItems."""
-        found: list[float] = self.all(keyword)
+        found: list[float] = self.keyword_values(keyword)
         return max(found, default=0) if keyword.startswith("min") else min(found, default=math.inf)
 
 
-def shapes(nodes: tuple[Node, ...], budget: Budget) -> Iterator[Shape]:
+def split_into_shapes(nodes: tuple[Node, ...], budget: Budget) -> Iterator[Shape]:
     """Shapes that together hold at least each value that fits all the nodes."""
-    for parts in _alternatives(nodes, budget):
+    for parts in _expand_alternatives(nodes, budget):
         whole = Shape(parts, "")
-        kinds = [kind for kind in _KINDS if all(has_kind(types, kind) for types in whole.all("type"))]
-        if enums := [{identity(value): value for value in values} for values in whole.all("enum")]:
+        kinds = [
+            kind for kind in _KINDS if all(types_allow_kind(types, kind) for types in whole.keyword_values("type"))
+        ]
+        if enums := [{json_equality_key(value): value for value in values} for values in whole.keyword_values("enum")]:
             budget.spend(sum(map(len, enums)) // 10)
             values = [value for key, value in enums[0].items() if all(key in other for other in enums)]
             yield from (Shape(parts, _kind_of(value), (value,)) for value in values if _kind_of(value) in kinds)
@@ -47,11 +49,11 @@ def shapes(nodes: tuple[Node, ...], budget: Budget) -> Iterator[Shape]:
                 yield Shape(parts, kind)
 
 
-def has_kind(types: list[str], kind: str) -> bool:
+def types_allow_kind(types: list[str], kind: str) -> bool:
     return kind in types or (kind in ("integer", "fraction") and "number" in types)
 
 
-def _alternatives(nodes: tuple[Node, ...], budget: Budget) -> Iterator[tuple[Node, ...]]:
+def _expand_alternatives(nodes: tuple[Node, ...], budget: Budget) -> Iterator[tuple[Node, ...]]:
     """For each choice among the branches of all ``anyOf`` and ``oneOf``, the nodes that then apply."""
     # What is left to do is a list of choices, and a plain node is a choice of one.
     stack: list[tuple[tuple[Node, ...], list[list[Node]]]] = [((), [[node] for node in nodes])]

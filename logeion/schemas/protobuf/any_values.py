@@ -16,7 +16,7 @@ from ..errors import PayloadError
 from ..limits import PAYLOAD_DEPTH_MAX
 
 
-def _wrapper() -> Any:
+def _build_wrapper_class() -> Any:
     file, pool = FileDescriptorProto(name="unknown.proto", syntax="proto3"), DescriptorPool()
     message = file.message_type.add(name="TypeThatTheSchemaLacks")
     message.field.add(
@@ -26,7 +26,7 @@ def _wrapper() -> Any:
     return GetMessageClass(pool.FindMessageTypeByName(message.name))
 
 
-_Wrapper = _wrapper()
+_Wrapper = _build_wrapper_class()
 
 
 class AnyTypes:
@@ -43,19 +43,19 @@ class AnyTypes:
             self._missed = True
             return _Wrapper.DESCRIPTOR
 
-    def wrapped(self, message: Any) -> Any:
+    def wrap_unknown_values(self, message: Any) -> Any:
         """A copy of the message that can be printed with this pool."""
         copy = type(message)()
         copy.CopyFrom(message)
-        self._change(copy, lambda value: _Wrapper(value_base64=value).SerializeToString(), 0)
+        self._transform_unknown_values(copy, lambda value: _Wrapper(value_base64=value).SerializeToString(), 0)
         return copy
 
-    def unwrap(self, message: Any) -> None:
+    def unwrap_unknown_values(self, message: Any) -> None:
         """Restores the bytes in a message that was parsed with this pool."""
         if self._missed:
-            self._change(message, lambda value: _Wrapper.FromString(value).value_base64, 0)
+            self._transform_unknown_values(message, lambda value: _Wrapper.FromString(value).value_base64, 0)
 
-    def _change(self, message: Any, change: Callable[[bytes], bytes], depth: int) -> None:
+    def _transform_unknown_values(self, message: Any, change: Callable[[bytes], bytes], depth: int) -> None:
         if depth > PAYLOAD_DEPTH_MAX:
             raise PayloadError(f"the payload is nested more than {PAYLOAD_DEPTH_MAX} levels deep")
         if message.DESCRIPTOR.full_name == "google.protobuf.Any":
@@ -64,11 +64,11 @@ class AnyTypes:
                 message.value = change(message.value)
             else:
                 inner = GetMessageClass(kind).FromString(message.value)
-                self._change(inner, change, depth + 1)
+                self._transform_unknown_values(inner, change, depth + 1)
                 message.value = inner.SerializePartialToString(deterministic=True)
         for field, value in message.ListFields():
             if field.message_type is not None:
                 is_map = field.message_type.GetOptions().map_entry
                 for item in value.values() if is_map else [value] if hasattr(value, "ListFields") else value:
                     if hasattr(item, "ListFields"):
-                        self._change(item, change, depth + 1)
+                        self._transform_unknown_values(item, change, depth + 1)

@@ -21,10 +21,10 @@ def is_built_in(name: str) -> bool:
     return name.startswith(("google/protobuf/", "google/type/", "confluent/"))
 
 
-def built_in(name: str) -> FileDescriptorProto | None:
+def load_built_in_file(name: str) -> FileDescriptorProto | None:
     """The file of this name, from an installed library."""
     if not _GOOGLES.fullmatch(name):
-        return _confluents().get(name)
+        return _confluent_proto_files().get(name)
     module = name.removesuffix(".proto").replace("/", ".") + "_pb2"
     try:
         found = find_spec(module)
@@ -34,39 +34,41 @@ def built_in(name: str) -> FileDescriptorProto | None:
 
 
 @cache
-def _confluents() -> dict[str, FileDescriptorProto]:
+def _confluent_proto_files() -> dict[str, FileDescriptorProto]:
     """The options and types that Confluent's clients import, by the numbers of their fields."""
-    meta = _file("confluent/meta.proto", "confluent", "google/protobuf/descriptor.proto")
-    message = _message(meta.message_type, "Meta", "string doc", "Meta.ParamsEntry params", "string tags", "Rule rules")
+    meta = _new_file_descriptor("confluent/meta.proto", "confluent", "google/protobuf/descriptor.proto")
+    message = _add_message(
+        meta.message_type, "Meta", "string doc", "Meta.ParamsEntry params", "string tags", "Rule rules"
+    )
     for field in message.field[1:]:
         field.label = FieldDescriptorProto.LABEL_REPEATED
-    _message(message.nested_type, "ParamsEntry", "string key", "string value").options.map_entry = True
-    _message(meta.message_type, "Rule", "string name", "string doc", "string expr", "string sql")
+    _add_message(message.nested_type, "ParamsEntry", "string key", "string value").options.map_entry = True
+    _add_message(meta.message_type, "Rule", "string name", "string doc", "string expr", "string sql")
     for place in ("file", "message", "field", "enum", "enum_value"):
-        extension = _field(meta.extension, f"Meta {place}_meta", _META_NUMBER)
+        extension = _add_field(meta.extension, f"Meta {place}_meta", _META_NUMBER)
         extension.extendee = f".google.protobuf.{place.title().replace('_', '')}Options"
-    decimal = _file("confluent/type/decimal.proto", "confluent.type")
-    _message(decimal.message_type, "Decimal", "bytes value", "uint32 precision", "int32 scale")
-    variant = _file("confluent/type/variant.proto", "confluent.type")
-    _message(variant.message_type, "Variant", "bytes metadata", "bytes value")
+    decimal = _new_file_descriptor("confluent/type/decimal.proto", "confluent.type")
+    _add_message(decimal.message_type, "Decimal", "bytes value", "uint32 precision", "int32 scale")
+    variant = _new_file_descriptor("confluent/type/variant.proto", "confluent.type")
+    _add_message(variant.message_type, "Variant", "bytes metadata", "bytes value")
     former = FileDescriptorProto(
         name="confluent/types/decimal.proto", syntax="proto3", dependency=[decimal.name], public_dependency=[0]
     )
     return {file.name: file for file in (meta, decimal, variant, former)}
 
 
-def _file(name: str, package: str, *imports: str) -> FileDescriptorProto:
+def _new_file_descriptor(name: str, package: str, *imports: str) -> FileDescriptorProto:
     return FileDescriptorProto(name=name, package=package, dependency=imports, syntax="proto3")
 
 
-def _message(messages: Any, name: str, *fields: str) -> Any:
+def _add_message(messages: Any, name: str, *fields: str) -> Any:
     message = messages.add(name=name)
     for number, field in enumerate(fields, 1):
-        _field(message.field, field, number)
+        _add_field(message.field, field, number)
     return message
 
 
-def _field(fields: Any, declaration: str, number: int) -> Any:
+def _add_field(fields: Any, declaration: str, number: int) -> Any:
     kind, name = declaration.split()
     if kind.islower():
         return fields.add(name=name, number=number, label="LABEL_OPTIONAL", type=f"TYPE_{kind.upper()}")

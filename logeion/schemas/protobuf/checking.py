@@ -31,16 +31,16 @@ class Checker:
         self.has_unknown: bool = False
 
     def check(self, name: str) -> None:
-        self._message(self._messages[name], len(self._payload), 0, 1)
+        self._check_message(self._messages[name], len(self._payload), 0, 1)
 
-    def _message(self, message: Message, end: int, group: int, depth: int) -> None:
+    def _check_message(self, message: Message, end: int, group: int, depth: int) -> None:
         """Reads up to ``end``, or up to the end of the group with this number."""
         if depth > PAYLOAD_DEPTH_MAX:
             raise PayloadError(f"the payload is nested more than {PAYLOAD_DEPTH_MAX} levels deep")
         self.slots += len(message.fields)
         seen = set()
         while group or self._at < end:
-            number, wire_type = divmod(self._varint(end), 8)
+            number, wire_type = divmod(self._read_varint(end), 8)
             if group and (number, wire_type) == (group, _GROUP_END):
                 break
             if not 0 < number < 1 << 29 or wire_type in (_GROUP_END, 6, 7):
@@ -50,52 +50,54 @@ class Checker:
             try:
                 if field is not None:
                     seen.add(number)
-                    self._field(field, message.syntax, number, wire_type, end, depth)
+                    self._check_field(field, message.syntax, number, wire_type, end, depth)
                 elif wire_type == _GROUP:
-                    self._message(_UNKNOWN, end, number, depth + 1)
+                    self._check_message(_UNKNOWN, end, number, depth + 1)
                 else:
-                    self._skip(wire_type, end)
+                    self._skip_value(wire_type, end)
             except PayloadError as error:
-                raise error.within(f"#{number}" if field is None else field.name) from None
+                raise error.prepend_path(f"#{number}" if field is None else field.name) from None
         if not message.required <= seen:
-            raise PayloadError("the required field is missing").within(
+            raise PayloadError("the required field is missing").prepend_path(
                 message.fields[min(message.required - seen)].name
             )
 
-    def _field(self, field: Field, syntax: str, number: int, wire_type: int, end: int, depth: int) -> None:
+    def _check_field(self, field: Field, syntax: str, number: int, wire_type: int, end: int, depth: int) -> None:
         expected = _WIRE_TYPES.get(field.kind, _VARINT)
         if wire_type == _GROUP and (field.kind == "group" or (field.kind, syntax) == ("message", "editions")):
-            self._message(self._messages[field.type_name], end, number, depth + 1)
+            self._check_message(self._messages[field.type_name], end, number, depth + 1)
         elif wire_type == _SIZED and field.kind == "message":
-            self._message(self._messages[field.type_name], self._end(self._varint(end), end), 0, depth + 1)
+            self._check_message(
+                self._messages[field.type_name], self._value_end_position(self._read_varint(end), end), 0, depth + 1
+            )
         elif wire_type == expected:
-            start = self._skip(wire_type, end)
+            start = self._skip_value(wire_type, end)
             if field.kind == "string" and syntax != "proto2":
                 try:
                     self._payload[start : self._at].decode()
                 except UnicodeDecodeError:
                     raise PayloadError("the string is not UTF-8") from None
         elif wire_type == _SIZED and field.label == "repeated" and expected != _GROUP:
-            packed_end = self._end(self._varint(end), end)
+            packed_end = self._value_end_position(self._read_varint(end), end)
             while self._at < packed_end:
-                self._skip(expected, packed_end)
+                self._skip_value(expected, packed_end)
         else:
             raise PayloadError(f"the schema has {field.kind}, and the payload has {_WRITTEN_AS[wire_type]}")
 
-    def _skip(self, wire_type: int, end: int) -> int:
+    def _skip_value(self, wire_type: int, end: int) -> int:
         """Goes past one value, and returns where its bytes start."""
-        size = 8 if wire_type == _EIGHT_BYTES else 4 if wire_type == _FOUR_BYTES else self._varint(end)
+        size = 8 if wire_type == _EIGHT_BYTES else 4 if wire_type == _FOUR_BYTES else self._read_varint(end)
         start = self._at
         if wire_type != _VARINT:
-            self._at = self._end(size, end)
+            self._at = self._value_end_position(size, end)
         return start
 
-    def _end(self, size: int, end: int) -> int:
+    def _value_end_position(self, size: int, end: int) -> int:
         if size > end - self._at:
             raise PayloadError(f"{size:,} bytes are needed, and {end - self._at:,} are left")
         return self._at + size
 
-    def _varint(self, end: int) -> int:
+    def _read_varint(self, end: int) -> int:
         number = shift = 0
         while self._at < end and shift < 70:
             byte = self._payload[self._at]

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
-from ..errors import CompilerStoppedError, InvalidSchemaError, MissingExtraError, shortened
-from ..limits import COMPILER_SECONDS_MAX, SCHEMA_DEPTH_MAX, too_deep
+from ..errors import CompilerStoppedError, InvalidSchemaError, MissingExtraError, shorten_text
+from ..limits import COMPILER_SECONDS_MAX, SCHEMA_DEPTH_MAX, too_deep_error
 from .messages import FILE_NAME, all_messages
 
 NO_FILES = "No file is ever opened: register that file, and list it in the references under this name."
@@ -40,12 +40,12 @@ _TOKEN = re.compile(
 _ENTRY_MARK = 536_870_911
 
 
-def quoted_names(text: str) -> set[str]:
+def candidate_import_names(text: str) -> set[str]:
     """The strings in the text that may be imports."""
     return {token[0][1:-1] for token in _TOKEN.finditer(text) if token["string"] and token[0][:-1].endswith(".proto")}
 
 
-def declares_entries(text: str) -> bool:
+def declares_map_entries(text: str) -> bool:
     """Whether the text has a map that is written out."""
     return any(token["entry"] for token in _TOKEN.finditer(text))
 
@@ -75,7 +75,9 @@ def compile_text(text: str, imports: Iterable[FileDescriptorProto]) -> FileDescr
                 "make it smaller"
             )
         if done.returncode:
-            raise InvalidSchemaError(f"the Protobuf schema is invalid: {_complaints(done.stderr, done.returncode)}")
+            raise InvalidSchemaError(
+                f"the Protobuf schema is invalid: {_format_protoc_errors(done.stderr, done.returncode)}"
+            )
         file: FileDescriptorProto = FileDescriptorSet.FromString((folder / "compiled").read_bytes()).file[0]
     for _, message in all_messages(file) if marked != text else ():
         if message.name.endswith("Entry") and [span.start for span in message.reserved_range] == [_ENTRY_MARK]:
@@ -89,19 +91,19 @@ def check_depth(text: str) -> None:
     for token in _TOKEN.finditer(text):
         depth = max(depth + bool(token["open"]) - bool(token["close"]), 0)
         if depth > SCHEMA_DEPTH_MAX:
-            raise too_deep()
+            raise too_deep_error()
 
 
-def _complaints(output: bytes, code: int) -> str:
+def _format_protoc_errors(output: bytes, code: int) -> str:
     """protoc's first three errors, with their lines and columns."""
     lines = output[:100_000].decode(errors="replace").replace(f"source/{FILE_NAME}", FILE_NAME).splitlines()
     own = [line for line in lines if line.startswith(f"{FILE_NAME}:") and " warning: " not in line]
-    found = [re.sub(rf"^{FILE_NAME}:(?:(\d+):(\d+):)? ", _position, line) for line in own or lines[-1:]]
-    text = " ".join(shortened(line, 300) for line in found[:3]) or f"protoc ended with the code {code}"
+    found = [re.sub(rf"^{FILE_NAME}:(?:(\d+):(\d+):)? ", _format_line_and_column, line) for line in own or lines[-1:]]
+    text = " ".join(shorten_text(line, 300) for line in found[:3]) or f"protoc ended with the code {code}"
     if "was not found" in text:
         text += f" {NO_FILES}"
     return text
 
 
-def _position(match: re.Match[str]) -> str:
+def _format_line_and_column(match: re.Match[str]) -> str:
     return f"line {match[1]}, column {match[2]}: " if match[1] else ""

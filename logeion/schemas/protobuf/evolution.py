@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from ..errors import shortened
+from ..errors import shorten_text
 from ..limits import Budget
-from ..schema import Incompatibility, Roles, within
+from ..schema import Incompatibility, Roles, prepend_path
 from .messages import Field, Message
 
 Reasons = Iterator[Incompatibility]
@@ -37,37 +37,41 @@ class Evolution:
         self._budget = Budget()
         self._pairs: list[tuple[str, str]] = []
 
-    def reasons(self, names: Iterable[str]) -> Reasons:
+    def find_incompatibilities(self, names: Iterable[str]) -> Reasons:
         """Compares the writer's messages of these names, and the imported messages that they use."""
         roles = self._roles
         for name in names:
             if name in self._read:
                 self._pairs.append((name, name))
             elif not self._written[name].is_map_entry:
-                what = f"{roles.reader} lacks the message {shortened(name)}"
-                yield roles.reason("MESSAGE_REMOVED", what, "Keep the message", "Put the message into another subject")
+                what = f"{roles.reader_label} lacks the message {shorten_text(name)}"
+                yield roles.make_incompatibility(
+                    "MESSAGE_REMOVED", what, "Keep the message", "Put the message into another subject"
+                )
         compared = set()
         for pair in self._pairs:  # grows meanwhile
             if pair not in compared:
                 compared.add(pair)
-                yield from within(pair[0], self._message(self._read[pair[0]], self._written[pair[1]]))
+                yield from prepend_path(pair[0], self._compare_messages(self._read[pair[0]], self._written[pair[1]]))
 
-    def _message(self, reader: Message, writer: Message) -> Reasons:
+    def _compare_messages(self, reader: Message, writer: Message) -> Reasons:
         self._budget.spend(1 + len(reader.fields) + len(writer.fields))
         roles = self._roles
         for rule, this, other, role in (
-            ("REQUIRED_FIELD_ADDED", reader, writer, roles.reader),
-            ("REQUIRED_FIELD_REMOVED", writer, reader, roles.writer),
+            ("REQUIRED_FIELD_ADDED", reader, writer, roles.reader_label),
+            ("REQUIRED_FIELD_REMOVED", writer, reader, roles.writer_label),
         ):
             for number in sorted(this.required - other.required):
                 remedy = "Keep the required fields as they were, and make new fields optional"
-                yield roles.reason(rule, f"only {role} requires the field", remedy, field=this.fields[number].name)
+                yield roles.make_incompatibility(
+                    rule, f"only {role} requires the field", remedy, field=this.fields[number].name
+                )
         for number, field in reader.fields.items():
             if number in writer.fields:
-                yield from within(field.name, self._field(field, writer.fields[number]))
-        yield from self._oneofs(reader, writer)
+                yield from prepend_path(field.name, self._compare_fields(field, writer.fields[number]))
+        yield from self._compare_oneofs(reader, writer)
 
-    def _field(self, reader: Field, writer: Field) -> Reasons:
+    def _compare_fields(self, reader: Field, writer: Field) -> Reasons:
         roles = self._roles
         if _CLASS[reader.kind] != _CLASS[writer.kind]:
             rule = (
@@ -75,34 +79,38 @@ class Evolution:
                 if {reader.kind, writer.kind} & {"message", "group"}
                 else "FIELD_SCALAR_KIND_CHANGED"
             )
-            what = f"{roles.reader} has {reader.kind}, which cannot read {writer.kind}"
-            yield roles.reason(rule, what, f"Keep the old type, {_NEW_NUMBER}")
+            what = f"{roles.reader_label} has {reader.kind}, which cannot read {writer.kind}"
+            yield roles.make_incompatibility(rule, what, f"Keep the old type, {_NEW_NUMBER}")
         elif reader.kind in ("message", "group"):
             maps = self._read[reader.type_name].is_map_entry and self._written[writer.type_name].is_map_entry
             if maps or reader.type_name == writer.type_name:
                 self._pairs.append((reader.type_name, writer.type_name))
             else:
-                what = f"{roles.reader} has {shortened(reader.type_name)}, not {shortened(writer.type_name)}"
-                yield roles.reason("FIELD_NAMED_TYPE_CHANGED", what, f"Keep the old type, {_NEW_NUMBER}")
+                what = (
+                    f"{roles.reader_label} has {shorten_text(reader.type_name)}, not {shorten_text(writer.type_name)}"
+                )
+                yield roles.make_incompatibility("FIELD_NAMED_TYPE_CHANGED", what, f"Keep the old type, {_NEW_NUMBER}")
         elif reader.kind not in _NOT_NUMBERS and _label_changed(reader.label, writer.label):
-            what = f"the number is {writer.label} in {roles.writer}, and not in {roles.reader}"
-            yield roles.reason("FIELD_NUMERIC_LABEL_CHANGED", what, f"Keep the old label, {_NEW_NUMBER}")
+            what = f"the number is {writer.label} in {roles.writer_label}, and not in {roles.reader_label}"
+            yield roles.make_incompatibility("FIELD_NUMERIC_LABEL_CHANGED", what, f"Keep the old label, {_NEW_NUMBER}")
 
-    def _oneofs(self, reader: Message, writer: Message) -> Reasons:
+    def _compare_oneofs(self, reader: Message, writer: Message) -> Reasons:
         roles = self._roles
-        read, written = _oneofs(reader), _oneofs(writer)
+        read, written = _field_numbers_by_oneof(reader), _field_numbers_by_oneof(writer)
         for name, numbers in read.items():
             for number in sorted(written.get(name, set()) - numbers):
-                what = f"the oneof {shortened(name)} of {roles.reader} lacks the field"
+                what = f"the oneof {shorten_text(name)} of {roles.reader_label} lacks the field"
                 remedies = "Keep the field in the oneof", "Leave the field out of the oneof"
-                yield roles.reason("ONEOF_FIELD_REMOVED", what, *remedies, field=writer.fields[number].name)
+                yield roles.make_incompatibility(
+                    "ONEOF_FIELD_REMOVED", what, *remedies, field=writer.fields[number].name
+                )
             moved = sorted(numbers & writer.fields.keys() - written.get(name, set()))
             # Fields that shared a oneof of another name were never set together.
             origins = {writer.fields[number].oneof or number for number in moved}
             if moved and (name in written or len(origins) > 1):
-                yield roles.reason(
+                yield roles.make_incompatibility(
                     "FIELD_MOVED_TO_EXISTING_ONEOF" if name in written else "MULTIPLE_FIELDS_MOVED_TO_ONEOF",
-                    f"{roles.writer} can set the field together with others of the oneof {shortened(name)}",
+                    f"{roles.writer_label} can set the field together with others of the oneof {shorten_text(name)}",
                     "Keep the field outside the oneof",
                     "Keep the field in the oneof",
                     reader.fields[moved[-1]].name,
@@ -114,7 +122,7 @@ def _label_changed(read: str, written: str) -> bool:
     return read != written and (written == "repeated" or bool(read and written))
 
 
-def _oneofs(message: Message) -> dict[str, set[int]]:
+def _field_numbers_by_oneof(message: Message) -> dict[str, set[int]]:
     found: dict[str, set[int]] = {}
     for number, field in message.fields.items():
         if field.oneof:

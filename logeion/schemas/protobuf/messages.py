@@ -32,15 +32,15 @@ class Message:
 def all_messages(file: FileDescriptorProto) -> Iterator[tuple[str, DescriptorProto]]:
     """The file's messages and the nested ones, with their full names."""
 
-    def below(scope: str, messages: Any) -> Iterator[tuple[str, DescriptorProto]]:
+    def walk_nested_messages(scope: str, messages: Any) -> Iterator[tuple[str, DescriptorProto]]:
         for message in messages:
             yield scope + message.name, message
-            yield from below(f"{scope}{message.name}.", message.nested_type)
+            yield from walk_nested_messages(f"{scope}{message.name}.", message.nested_type)
 
-    return below(f"{file.package}." if file.package else "", file.message_type)
+    return walk_nested_messages(f"{file.package}." if file.package else "", file.message_type)
 
 
-def messages_of(files: Iterable[FileDescriptorProto]) -> dict[str, Message]:
+def messages_by_name(files: Iterable[FileDescriptorProto]) -> dict[str, Message]:
     found = {}
     for file in files:
         syntax = file.syntax or "proto2"
@@ -48,9 +48,9 @@ def messages_of(files: Iterable[FileDescriptorProto]) -> dict[str, Message]:
             fields = {
                 field.number: Field(
                     field.name,
-                    kind_of(field),
+                    field_type_name(field),
                     field.type_name.removeprefix("."),
-                    "required" if _is_legacy_required(field) else label_of(field, syntax),
+                    "required" if _is_legacy_required(field) else field_label(field, syntax),
                     message.oneof_decl[field.oneof_index].name if is_in_oneof(field) else "",
                 )
                 for field in message.field
@@ -60,11 +60,11 @@ def messages_of(files: Iterable[FileDescriptorProto]) -> dict[str, Message]:
     return found
 
 
-def kind_of(field: FieldDescriptorProto) -> str:
+def field_type_name(field: FieldDescriptorProto) -> str:
     return str(FieldDescriptorProto.Type.Name(field.type)).removeprefix("TYPE_").lower()
 
 
-def label_of(field: FieldDescriptorProto, syntax: str) -> str:
+def field_label(field: FieldDescriptorProto, syntax: str) -> str:
     """The label as it stands in the text."""
     if field.label == FieldDescriptorProto.LABEL_REPEATED:
         return "repeated"

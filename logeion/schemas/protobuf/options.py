@@ -31,7 +31,7 @@ class _Option(NamedTuple):
     tokens: list[re.Match[str]]
 
 
-def carrier_file() -> FileDescriptorProto:
+def build_option_carrier_file() -> FileDescriptorProto:
     file = FileDescriptorProto(name=CARRIER_FILE, dependency=["google/protobuf/descriptor.proto"])
     for place in _PLACES:
         field = file.extension.add(name=f"logeion_{place}", label="LABEL_REPEATED", type="TYPE_BYTES")
@@ -39,17 +39,17 @@ def carrier_file() -> FileDescriptorProto:
     return file
 
 
-def carried(options: Any) -> list[str]:
+def read_carried_options(options: Any) -> list[str]:
     """The texts of the options that the carrier holds."""
     fields = [field.data for field in UnknownFieldSet(options) if field.field_number == _CARRIER_NUMBER]
     return [data.decode() for data in fields if isinstance(data, bytes)]
 
 
-def for_protoc(text: str, files: Mapping[str, FileDescriptorProto]) -> str:
+def rewrite_options_for_protoc(text: str, files: Mapping[str, FileDescriptorProto]) -> str:
     """The text with options that protoc knows, on the same lines. ``files`` are those that the text may import."""
     tokens = [token for token in _TOKEN.finditer(text) if token[1]] if "(" in text else []
-    options, own = _custom_options(tokens)
-    imported = set(_extensions([token[0][1:-1] for token in tokens if token[0][0] in "\"'"], files))
+    options, own = _find_custom_options(tokens)
+    imported = set(_visible_extension_names([token[0][1:-1] for token in tokens if token[0][0] in "\"'"], files))
     endings = {name.split(".", cut)[-1] for name in imported for cut in range(name.count(".") + 1)}
     parts, imports, done = [], set(), 0
     for place, words in options:
@@ -76,7 +76,7 @@ def for_protoc(text: str, files: Mapping[str, FileDescriptorProto]) -> str:
     return "".join([*parts, text[done:], *(f'\nimport "{name}";' for name in sorted(imports))])
 
 
-def _extensions(names: list[str], files: Mapping[str, FileDescriptorProto]) -> Iterator[str]:
+def _visible_extension_names(names: list[str], files: Mapping[str, FileDescriptorProto]) -> Iterator[str]:
     """The full names of the extensions that an import of these files makes visible."""
     left = dict(files)
     while names:
@@ -86,7 +86,7 @@ def _extensions(names: list[str], files: Mapping[str, FileDescriptorProto]) -> I
                 yield from (f"{scope}.{field.name}".lstrip(".") for field in owner.extension)
 
 
-def _custom_options(tokens: list[re.Match[str]]) -> tuple[list[_Option], set[str]]:
+def _find_custom_options(tokens: list[re.Match[str]]) -> tuple[list[_Option], set[str]]:
     """The well-formed options whose names stand in parentheses, and the names of the text's own extensions."""
     options, own, blocks, first, at = [], set(), ["File"], "", 0
     while at < len(tokens):
@@ -95,7 +95,7 @@ def _custom_options(tokens: list[re.Match[str]]) -> tuple[list[_Option], set[str
             first = word
         if word == "(" and (before in ("[", ",") or before == first == "option"):
             listed = "EnumValue" if blocks[-1] == "Enum" else "ExtensionRange" if first == "extensions" else "Field"
-            end, shape = _option_at(tokens, at)
+            end, shape = _scan_option(tokens, at)
             if _WELL_FORMED.fullmatch(shape):
                 options.append(_Option(blocks[-1] if before == "option" else listed, tokens[at:end]))
             at = end
@@ -111,7 +111,7 @@ def _custom_options(tokens: list[re.Match[str]]) -> tuple[list[_Option], set[str
     return options, own
 
 
-def _option_at(tokens: list[re.Match[str]], start: int) -> tuple[int, str]:
+def _scan_option(tokens: list[re.Match[str]], start: int) -> tuple[int, str]:
     """Where the option ends, and its letters for ``_WELL_FORMED``."""
     depth, letters = 0, list[str]()
     for at in range(start, len(tokens)):

@@ -10,7 +10,7 @@ from typing import Any
 
 from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto
 
-from .messages import FILE_NAME, all_messages, kind_of
+from .messages import FILE_NAME, all_messages, field_type_name
 
 # A stored text may lack these declarations. Its writers have counted in both ways, and the file name in its descriptor
 # tells which count decides a conflict. FILE_NAME says that there is one count.
@@ -18,7 +18,7 @@ DESCRIPTOR_FIRST, TEXT_FIRST = "logeion-schema-descriptor-first.proto", "logeion
 _PLACEHOLDER = "_Placeholder"
 
 
-def paths_of(file: FileDescriptorProto, *, count_entries: bool = True) -> dict[tuple[int, ...], str]:
+def message_names_by_path(file: FileDescriptorProto, *, count_entries: bool = True) -> dict[tuple[int, ...], str]:
     """The full names of the messages that a record can hold, by their paths."""
     found = {}
     levels: list[tuple[tuple[int, ...], str, Any]] = [((), file.package, file.message_type)]
@@ -30,21 +30,21 @@ def paths_of(file: FileDescriptorProto, *, count_entries: bool = True) -> dict[t
     return found
 
 
-def written_paths(file: FileDescriptorProto, counting: str) -> dict[tuple[int, ...], str]:
+def index_paths_for_writing(file: FileDescriptorProto, counting: str) -> dict[tuple[int, ...], str]:
     """The paths for new records. ``counting`` is the file name in the registry's descriptor."""
-    return paths_of(file, count_entries=counting != TEXT_FIRST)
+    return message_names_by_path(file, count_entries=counting != TEXT_FIRST)
 
 
-def meanings(file: FileDescriptorProto, counting: str) -> dict[tuple[int, ...], list[str]]:
-    """The messages that each path may mean. That of ``written_paths`` is the first."""
-    found = {path: [name] for path, name in written_paths(file, counting).items()}
-    for path, name in paths_of(file, count_entries=counting == TEXT_FIRST).items():
+def candidate_messages_by_path(file: FileDescriptorProto, counting: str) -> dict[tuple[int, ...], list[str]]:
+    """The messages that each path may mean. That of ``index_paths_for_writing`` is the first."""
+    found = {path: [name] for path, name in index_paths_for_writing(file, counting).items()}
+    for path, name in message_names_by_path(file, count_entries=counting == TEXT_FIRST).items():
         if name not in found.setdefault(path, [name]) and counting != FILE_NAME:
             found[path].append(name)
     return found
 
 
-def doubt_of(names: list[str], read_as: str) -> str:
+def format_ambiguity_warning(names: list[str], read_as: str) -> str:
     """The warning for a record that may hold each of these messages."""
     return (
         f"a record is read as {read_as}, but may hold {next(name for name in names if name != read_as)}: clients count "
@@ -52,17 +52,17 @@ def doubt_of(names: list[str], read_as: str) -> str:
     )
 
 
-def counts_differ(file: FileDescriptorProto) -> bool:
+def maps_shift_index_paths(file: FileDescriptorProto) -> bool:
     """Whether a message stands behind a map."""
-    return paths_of(file) != paths_of(file, count_entries=False)
+    return message_names_by_path(file) != message_names_by_path(file, count_entries=False)
 
 
-def is_confusable(file: FileDescriptorProto) -> bool:
+def has_ambiguous_paths(file: FileDescriptorProto) -> bool:
     """Whether the two counts give one path to two messages."""
-    return any(len(names) > 1 for names in meanings(file, DESCRIPTOR_FIRST).values())
+    return any(len(names) > 1 for names in candidate_messages_by_path(file, DESCRIPTOR_FIRST).values())
 
 
-def entries_last(file: FileDescriptorProto) -> FileDescriptorProto:
+def with_map_entries_last(file: FileDescriptorProto) -> FileDescriptorProto:
     """A copy in which each message has the position that it has without the entries."""
     copy = FileDescriptorProto.FromString(file.SerializeToString())
     for _, message in all_messages(copy):
@@ -77,13 +77,13 @@ def with_placeholders(file: FileDescriptorProto) -> FileDescriptorProto:
     """
     copy = FileDescriptorProto.FromString(file.SerializeToString())
     for _, message in all_messages(copy):
-        nested, end = list(message.nested_type), _declared_end(message)
+        nested, end = list(message.nested_type), _end_of_declared_messages(message)
         moved = [each for each in nested[:end] if each.options.map_entry]
         # A group's message cannot leave the order of the fields.
-        has_group = any(kind_of(field) == "group" for field in (*message.field, *message.extension))
+        has_group = any(field_type_name(field) == "group" for field in (*message.field, *message.extension))
         if moved and not has_group and not any(each.name.endswith(_PLACEHOLDER) for each in nested):
-            front = [_placeholder(each) if each.options.map_entry else each for each in nested[:end]]
-            _set_nested(message, [*front, *moved, *nested[end:]])
+            front = [_placeholder_message(each) if each.options.map_entry else each for each in nested[:end]]
+            _set_nested_messages(message, [*front, *moved, *nested[end:]])
     return copy
 
 
@@ -91,24 +91,24 @@ def without_placeholders(file: FileDescriptorProto) -> FileDescriptorProto:
     """The reverse of ``with_placeholders``."""
     copy = FileDescriptorProto.FromString(file.SerializeToString())
     for _, message in all_messages(copy):
-        nested, end = list(message.nested_type), _declared_end(message)
-        entries = {_placeholder(each).name: each for each in nested[end:]}
+        nested, end = list(message.nested_type), _end_of_declared_messages(message)
+        entries = {_placeholder_message(each).name: each for each in nested[end:]}
         if any(each.name in entries for each in nested):
             front = [each if each.field else entries.pop(each.name, each) for each in nested[:end]]
-            _set_nested(message, [*front, *entries.values()])
+            _set_nested_messages(message, [*front, *entries.values()])
     return copy
 
 
-def _placeholder(entry: DescriptorProto) -> DescriptorProto:
+def _placeholder_message(entry: DescriptorProto) -> DescriptorProto:
     return DescriptorProto(name=entry.name + _PLACEHOLDER)
 
 
-def _declared_end(message: DescriptorProto) -> int:
+def _end_of_declared_messages(message: DescriptorProto) -> int:
     """The position behind the last nested message that is no entry."""
     return max((at + 1 for at, each in enumerate(message.nested_type) if not each.options.map_entry), default=0)
 
 
-def _set_nested(message: DescriptorProto, nested: list[DescriptorProto]) -> None:
+def _set_nested_messages(message: DescriptorProto, nested: list[DescriptorProto]) -> None:
     holder = DescriptorProto(nested_type=nested)
     message.ClearField("nested_type")
     message.MergeFrom(holder)

@@ -29,7 +29,7 @@ class Copy:
         """Empties a store that cannot be continued."""
         self.store: Store = store
         self.spans: Mapping[TopicPartition, Span] = spans
-        known, now_ms = store.places(), wall_ms()
+        known, now_ms = store.read_partition_positions(), wall_ms()
         for tp, span in spans.items():
             if (place := known.get(tp)) is None:
                 continue
@@ -43,7 +43,7 @@ class Copy:
             else:
                 continue
             log.warning("a file of state is rebuilt, because %s[%d] %s", *tp, why)
-            store.empty()
+            store.clear()
             known = {}
             break
         self.continued: Mapping[TopicPartition, Place] = known  # the places that the file had
@@ -52,11 +52,11 @@ class Copy:
         }
 
     @property
-    def behind(self) -> list[TopicPartition]:
+    def lagging_partitions(self) -> list[TopicPartition]:
         """The partitions that are not copied up to the ends in ``spans``."""
         return [tp for tp, place in self.places.items() if place.offset < self.spans[tp].end]
 
-    def take(self, tp: TopicPartition, rows: Mapping[bytes, Row], fetched: Fetched) -> None:
+    def write_fetched_rows(self, tp: TopicPartition, rows: Mapping[bytes, Row], fetched: Fetched) -> None:
         """Writes the rows of fetched records."""
         place = self.places[tp]
         if fetched.offset > place.offset:
@@ -64,7 +64,7 @@ class Copy:
             self.store.write({tp.topic: rows}, {tp: place})
             self.places[tp] = place
 
-    def committed(self, rows: Mapping[str, Mapping[bytes, Row]], ends: Mapping[TopicPartition, int]) -> None:
+    def write_committed_rows(self, rows: Mapping[str, Mapping[bytes, Row]], ends: Mapping[TopicPartition, int]) -> None:
         """Writes the rows of the task's own commit, whose records lie before ``ends``."""
         now_ms = wall_ms()
         # The broker may not name the offset of a repeated batch. The next start then reads some records again.

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 
 from logeion.client.consumer.consumer import Consumer
-from logeion.client.consumer.joining import member_of
+from logeion.client.consumer.joining import create_member
 from logeion.client.consumer.member import Member
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import Position, TopicPartition
@@ -45,35 +45,35 @@ class Group:
             "enable_auto_commit": False,
             "auto_offset_reset": "earliest",
         }
-        self.member: Member = member_of(
+        self.member: Member = create_member(
             cluster, self._claims, processor.name, [processor.first_input], settings, (self._on_assigned, None, None)
         )
         self.member.start()
-        self._watching = asyncio.create_task(self._watch(fail))
+        self._watching = asyncio.create_task(self._watch_for_errors(fail))
 
     def _on_assigned(self, partitions: list[TopicPartition]) -> None:
         for tp in partitions:
             self._claims.pause(tp, True)
         self._assigned = True
 
-    async def _watch(self, fail: Callable[[LogeionError], None]) -> None:
+    async def _watch_for_errors(self, fail: Callable[[LogeionError], None]) -> None:
         try:
             await self._claims.getmany()
         except LogeionError as error:
             fail(error)
 
-    async def claims(self) -> tuple[dict[int, Position], bool]:
+    async def current_assignment(self) -> tuple[dict[int, Position], bool]:
         """(the claims by task, whether the member has had an assignment yet).
 
         Call it only while all is committed: tasks are given up during the call.
         """
-        with self.member.program_waits():
-            await self.member.readable()
-        if self.identity(()) == self._outdated:
+        with self.member.while_polling():
+            await self.member.wait_until_readable()
+        if self.identity_for_commit(()) == self._outdated:
             return {}, False
         return {position.tp.partition: position for position in self._claims.positions}, self._assigned
 
-    def identity(self, claims: Iterable[Position]) -> GroupIdentity:
+    def identity_for_commit(self, claims: Iterable[Position]) -> GroupIdentity:
         """Who commits the work of these claims. Raises IllegalGenerationError if one of them is gone.
 
         The coordinator cannot tell that, once the member has joined again.
@@ -82,7 +82,7 @@ class Group:
             raise IllegalGenerationError(f"group {self.member.group!r} has taken the tasks {lost} from this process")
         return GroupIdentity(self.member.group, *self.member.identity[:3])
 
-    def outdated(self, identity: GroupIdentity) -> None:
+    def mark_identity_stale(self, identity: GroupIdentity) -> None:
         """Notes that the coordinator has refused this identity. Work is in vain until a heartbeat has found out why."""
         self._outdated = identity
 

@@ -22,7 +22,7 @@ from logeion.wire.errors import (
 from ..errors import StreamsError
 from ..processor import Processor
 from ..state.rows import NEVER
-from ..task.changelogs import start_anew
+from ..task.changelogs import format_state_reset_hint
 from ..task.table_gaps import TOMBSTONES_KEPT_MS
 
 # Only closed segments are compacted, and a start without a file reads all the rest.
@@ -35,11 +35,11 @@ APPEAR_S, WATCH_S = 2.0, 2.0
 UNEQUAL_S = 60.0
 
 
-async def existing(cluster: Cluster, topic: str, *, auto_create: bool = False) -> TopicInfo:
+async def require_topic(cluster: Cluster, topic: str, *, auto_create: bool = False) -> TopicInfo:
     """A topic that must exist. Raises StreamsError, KafkaError, ClientError."""
     until = clock.now() + APPEAR_S * (5 if auto_create else 1)
 
-    async def ask() -> TopicInfo:
+    async def fetch_topic_metadata() -> TopicInfo:
         try:
             return await cluster.topic(topic, auto_create=auto_create)
         except UnknownTopicOrPartitionError as error:
@@ -47,20 +47,20 @@ async def existing(cluster: Cluster, topic: str, *, auto_create: bool = False) -
                 raise
             raise StreamsError(f"there is no topic {topic!r}", f"logeion topic create {topic}") from error
 
-    return await cluster.retrying(ask, what=f"metadata of {topic!r}")
+    return await cluster.retrying(fetch_topic_metadata, what=f"metadata of {topic!r}")
 
 
-async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo]:
+async def prepare_topics(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo]:
     """All topics that the processor reads. Creates missing changelogs. Raises StreamsError, KafkaError, ClientError."""
     everywhere = [lookup.topic.name for lookup in processor.everywhere]
     await cluster.retrying(
         lambda: cluster.refresh([*processor.sources, *everywhere, *processor.changelogs]), what="metadata"
     )
     inputs = [name for name in processor.sources if not processor.routes or name != processor.exchange]
-    topics = {name: await existing(cluster, name) for name in (*inputs, *everywhere)}
+    topics = {name: await require_topic(cluster, name) for name in (*inputs, *everywhere)}
     first = topics[processor.first_input].partitions
     if any(len(topics[name].partitions) != len(first) for name in inputs):
-        raise _unequal(processor, {name: len(topics[name].partitions) for name in inputs})
+        raise _unequal_partitions_error(processor, {name: len(topics[name].partitions) for name in inputs})
 
     def is_missing(name: str) -> bool:
         return isinstance(cluster.metadata.failed.get(name), UnknownTopicOrPartitionError)
@@ -71,7 +71,7 @@ async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo
             f"logeion topic delete {processor.exchange}",
         )
 
-    async def changelog(name: str, configs: dict[str, str] = CHANGELOG_CONFIGS) -> None:
+    async def ensure_changelog(name: str, configs: dict[str, str] = CHANGELOG_CONFIGS) -> None:
         if is_missing(name):
             replicas = min(len(partition.replicas) for partition in first)
             with contextlib.suppress(TopicAlreadyExistsError):
@@ -81,7 +81,9 @@ async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo
                     ),
                     what=f"the creation of {name!r}",
                 )
-        elif name != processor.exchange and (policy := await _setting(cluster, name, "cleanup.policy")) not in (
+        elif name != processor.exchange and (
+            policy := await _fetch_topic_config(cluster, name, "cleanup.policy")
+        ) not in (
             "compact",
             None,
         ):
@@ -91,19 +93,19 @@ async def prepare(cluster: Cluster, processor: Processor) -> dict[str, TopicInfo
             )
         topics[name] = await cluster.retrying(lambda: cluster.topic(name), what=f"metadata of {name!r}")
         if len(topics[name].partitions) < len(first) and not processor.has_state:
-            topics[name] = await _grown(cluster, name, len(first))
+            topics[name] = await _grow_topic(cluster, name, len(first))
         if len(topics[name].partitions) != len(first):
-            raise _resized(processor, processor.first_input, len(topics[name].partitions), len(first))
+            raise _topic_resized_error(processor, processor.first_input, len(topics[name].partitions), len(first))
 
     # The checkpoints tell first whether the inputs have grown: no changelog is created with the wrong size then.
-    await changelog(processor.checkpoints)
-    await asyncio.gather(*map(changelog, processor.changelogs[:-1]))
+    await ensure_changelog(processor.checkpoints)
+    await asyncio.gather(*map(ensure_changelog, processor.changelogs[:-1]))
     if processor.routes:
-        await changelog(processor.exchange, EXCHANGE_CONFIGS)
+        await ensure_changelog(processor.exchange, EXCHANGE_CONFIGS)
     return topics
 
 
-async def _grown(cluster: Cluster, topic: str, partitions: int) -> TopicInfo:
+async def _grow_topic(cluster: Cluster, topic: str, partitions: int) -> TopicInfo:
     try:
         with contextlib.suppress(InvalidPartitionsError):  # another process was faster
             await cluster.retrying(lambda: Admin(cluster).grow_topic(topic, partitions), what=f"growing {topic!r}")
@@ -113,26 +115,28 @@ async def _grown(cluster: Cluster, topic: str, partitions: int) -> TopicInfo:
             f"grant it, or: logeion topic grow {topic} {partitions}",
         ) from error
 
-    async def ask() -> TopicInfo:
+    async def fetch_grown_metadata() -> TopicInfo:
         info = await cluster.topic(topic, fresh=True)
         if len(info.partitions) < partitions:
             raise UnknownTopicOrPartitionError(f"topic {topic!r} has not got its new partitions yet")
         return info
 
-    return await cluster.retrying(ask, what=f"metadata of {topic!r}")
+    return await cluster.retrying(fetch_grown_metadata, what=f"metadata of {topic!r}")
 
 
-def _counts(cluster: Cluster, processor: Processor) -> dict[str, int]:
+def _input_partition_counts(cluster: Cluster, processor: Processor) -> dict[str, int]:
     return {name: len(info.partitions) for name in processor.sources if (info := cluster.metadata.topics.get(name))}
 
 
-def has_grown(cluster: Cluster, processor: Processor, partitions: int) -> bool:
-    """Whether all inputs have grown to one size, by the metadata that ``changed`` keeps fresh."""
-    counts = set(_counts(cluster, processor).values())
+def have_inputs_grown(cluster: Cluster, processor: Processor, partitions: int) -> bool:
+    """Whether all inputs have grown to one size, by the metadata that ``wait_for_topic_change`` keeps fresh."""
+    counts = set(_input_partition_counts(cluster, processor).values())
     return len(counts) == 1 and min(counts) > partitions
 
 
-async def changed(cluster: Cluster, processor: Processor, topics: Mapping[str, TopicInfo]) -> LogeionError:
+async def wait_for_topic_change(
+    cluster: Cluster, processor: Processor, topics: Mapping[str, TopicInfo]
+) -> LogeionError:
     """Waits until one of these topics has changed so that the run must end, and returns that error."""
     everywhere = [lookup.topic.name for lookup in processor.everywhere]
     equal_at = clock.now()
@@ -140,10 +144,10 @@ async def changed(cluster: Cluster, processor: Processor, topics: Mapping[str, T
         await clock.sleep(WATCH_S)
         with contextlib.suppress(LogeionError):  # fetches and commits meet the same trouble, and report it
             await cluster.refresh(topics)
-        if len(set((counts := _counts(cluster, processor)).values())) <= 1:
+        if len(set((counts := _input_partition_counts(cluster, processor)).values())) <= 1:
             equal_at = clock.now()
         elif clock.now() > equal_at + UNEQUAL_S:
-            return _unequal(processor, counts)
+            return _unequal_partitions_error(processor, counts)
         for name, before in topics.items():
             now = cluster.metadata.topics.get(name, before)
             if now.topic_id == before.topic_id and len(now.partitions) <= len(before.partitions):
@@ -151,24 +155,24 @@ async def changed(cluster: Cluster, processor: Processor, topics: Mapping[str, T
             if now.topic_id == before.topic_id and name not in everywhere:
                 if not processor.has_state:
                     continue
-                return _resized(processor, name, len(before.partitions), len(now.partitions))
+                return _topic_resized_error(processor, name, len(before.partitions), len(now.partitions))
             # No StreamsError: the next start decides whether the processor can go on.
             return LogeionError(f"topic {name!r} has grown or was made again: start {processor!r} again")
 
 
-async def tombstones_kept_ms(cluster: Cluster, topic: str) -> int:
+async def fetch_delete_retention_ms(cluster: Cluster, topic: str) -> int:
     """The topic's ``delete.retention.ms``, or Kafka's default if this user may not see it. NEVER without compaction."""
-    if await _setting(cluster, topic, "cleanup.policy") == "delete":
+    if await _fetch_topic_config(cluster, topic, "cleanup.policy") == "delete":
         return NEVER
-    return int(await _setting(cluster, topic, "delete.retention.ms") or TOMBSTONES_KEPT_MS)
+    return int(await _fetch_topic_config(cluster, topic, "delete.retention.ms") or TOMBSTONES_KEPT_MS)
 
 
-async def source_id(cluster: Cluster, topic: str) -> str | None:
+async def fetch_mirror_source_id(cluster: Cluster, topic: str) -> str | None:
     """The id of the topic from which a mirror has copied this one. None if this user may not see it."""
-    return await _setting(cluster, topic, SOURCE_ID, "")
+    return await _fetch_topic_config(cluster, topic, SOURCE_ID, "")
 
 
-async def _setting(cluster: Cluster, topic: str, name: str, default: str | None = None) -> str | None:
+async def _fetch_topic_config(cluster: Cluster, topic: str, name: str, default: str | None = None) -> str | None:
     try:
         settings = await cluster.retrying(lambda: Admin(cluster).topic_configs(topic), what=f"settings of {topic!r}")
     except TopicAuthorizationFailedError:
@@ -176,7 +180,7 @@ async def _setting(cluster: Cluster, topic: str, name: str, default: str | None 
     return next((setting.value or "" for setting in settings if setting.name == name), default)
 
 
-def _unequal(processor: Processor, counts: Mapping[str, int]) -> StreamsError:
+def _unequal_partitions_error(processor: Processor, counts: Mapping[str, int]) -> StreamsError:
     sizes = ", ".join(f"{name} has {count}" for name, count in counts.items())
     return StreamsError(
         f"the inputs of {processor!r} need equal numbers of partitions, but {sizes}",
@@ -186,8 +190,8 @@ def _unequal(processor: Processor, counts: Mapping[str, int]) -> StreamsError:
     )
 
 
-def _resized(processor: Processor, topic: str, before: int, now: int) -> StreamsError:
+def _topic_resized_error(processor: Processor, topic: str, before: int, now: int) -> StreamsError:
     return StreamsError(
         f"{topic} has {now} partitions, but the state of {processor!r} has {before}, so keys have left their state",
-        start_anew(processor),
+        format_state_reset_hint(processor),
     )

@@ -20,35 +20,37 @@ class Metrics:
         self._group = group
         self._lags: Mapping[TopicPartition, int] = {}
         self._to_restore: Mapping[TopicPartition, int] = {}
-        telemetry.LAG.watch(self._lag)
-        telemetry.RESTORE_LEFT.watch(self._restore_left)
+        telemetry.LAG.add_source(self._lag_samples)
+        telemetry.RESTORE_LEFT.add_source(self._restore_lag_samples)
 
-    def update(self, tasks: Collection[OwnedTask], everywhere: Copy, news: Mapping[TopicPartition, Fetched]) -> None:
+    def update_gauges(
+        self, tasks: Collection[OwnedTask], everywhere: Copy, news: Mapping[TopicPartition, Fetched]
+    ) -> None:
         """Sets the gauges. Call it after tasks and files have taken the news."""
-        self._lags = {tp: lag for task in tasks for tp, lag in task.lags(news).items()}
+        self._lags = {tp: lag for task in tasks for tp, lag in task.lag_by_partition(news).items()}
         self._to_restore = {
             tp: copy.spans[tp].end - place.offset
             for copy in (everywhere, *(task.copy for task in tasks))
             for tp, place in copy.places.items()
         }
 
-    def committed(self, machine: Machine) -> None:
-        """Call it before ``Machine.saved``."""
-        for topic, count in machine.processed.items():
+    def on_commit(self, machine: Machine) -> None:
+        """Call it before ``Machine.on_committed``."""
+        for topic, count in machine.processed_counts.items():
             telemetry.CONSUMED.add(count, self._group, topic)
         for failure in machine.failures:
             telemetry.FAILED.add(1, self._group, failure.topic, failure.error_type)
-        telemetry.LATE.add(machine.late[0], self._group)
+        telemetry.LATE.add(machine.late_record_stats[0], self._group)
 
     def close(self) -> None:
         """Withdraws the gauges. A traceback may keep this object alive."""
         self._lags = self._to_restore = {}
 
-    def _lag(self) -> telemetry.Samples:
-        return self._samples(self._lags)
+    def _lag_samples(self) -> telemetry.Samples:
+        return self._to_samples(self._lags)
 
-    def _restore_left(self) -> telemetry.Samples:
-        return self._samples(self._to_restore)
+    def _restore_lag_samples(self) -> telemetry.Samples:
+        return self._to_samples(self._to_restore)
 
-    def _samples(self, values: Mapping[TopicPartition, int]) -> telemetry.Samples:
+    def _to_samples(self, values: Mapping[TopicPartition, int]) -> telemetry.Samples:
         return {(self._group, tp.topic, str(tp.partition)): max(value, 0) for tp, value in values.items()}

@@ -13,23 +13,23 @@ from logeion.client.consumer.group_offsets import CommittedOffset
 _METADATA = re.compile(r"logeion\.streams(?: (\d{1,19})(?: (\d{1,19}) (\S+) (\d{1,19}) (\d{1,19}))?)?")
 
 
-def own(offset: int) -> CommittedOffset:
+def tag_as_own_commit(offset: int) -> CommittedOffset:
     """What a processor commits. The metadata repeats the offset, because a tool may keep it in a reset."""
     return CommittedOffset(offset, f"logeion.streams {offset}")
 
 
-def is_own(offset: int, metadata: str | None) -> bool:
+def is_own_commit(offset: int, metadata: str | None) -> bool:
     """Whether a processor has committed this offset, and nobody has moved it."""
     found = _METADATA.fullmatch(metadata or "")
     return found is not None and found[1] in (None, str(offset))
 
 
-def restored(offset: int, end: int, old_topic_id: str, old_offset: int, old_end: int) -> str:
+def format_restore_metadata(offset: int, end: int, old_topic_id: str, old_offset: int, old_end: int) -> str:
     """The metadata by which a processor finds its place in an input that was restored without its checkpoints."""
-    return f"{own(offset).metadata} {end} {old_topic_id} {old_offset} {old_end}"
+    return f"{tag_as_own_commit(offset).metadata} {end} {old_topic_id} {old_offset} {old_end}"
 
 
-def translated(metadata: str | None, topic_id: str, offset: int) -> int | None:
+def translate_restored_offset(metadata: str | None, topic_id: str, offset: int) -> int | None:
     """Where an offset of the saved topic is in the restored one. None if the metadata does not tell."""
     found = _METADATA.fullmatch(metadata or "")
     if found is None or found[3] != topic_id:

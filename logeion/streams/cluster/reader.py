@@ -9,7 +9,7 @@ from typing import NamedTuple
 from logeion.client import clock
 from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
 from logeion.client.net.cluster import Cluster
-from logeion.client.positions import TopicPartition, by_topic
+from logeion.client.positions import TopicPartition, partitions_by_topic
 from logeion.wire.errors import LogeionError
 
 from ..task.inputs import Fetched
@@ -48,24 +48,26 @@ class Reader:
         # The last stable offset is no end: an older open transaction hides the committed records behind it.
         self._uncommitted = Consumer(cluster)
 
-    async def spans(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, Span]:
+    async def fetch_offset_ranges(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, Span]:
         """What these partitions hold now."""
 
-        async def of(topic: str, indexes: list[int]) -> dict[TopicPartition, Span]:
+        async def fetch_topic_ranges(topic: str, indexes: list[int]) -> dict[TopicPartition, Span]:
             starts = await self._uncommitted.offsets(topic, indexes, EARLIEST)
             ends = await self._uncommitted.offsets(topic, indexes, LATEST)
             info = await self._cluster.retrying(lambda: self._cluster.topic(topic), what=f"metadata of {topic!r}")
             return {TopicPartition(topic, n): Span(info.topic_id, starts[n], ends[n]) for n in indexes}
 
-        found = await asyncio.gather(*(of(topic, indexes) for topic, indexes in by_topic(partitions).items()))
+        found = await asyncio.gather(
+            *(fetch_topic_ranges(topic, indexes) for topic, indexes in partitions_by_topic(partitions).items())
+        )
         return {tp: span for spans in found for tp, span in spans.items()}
 
-    def place(self, tp: TopicPartition, offset: int, span: Span, stop_at: int | None = None) -> None:
+    def assign_at_offset(self, tp: TopicPartition, offset: int, span: Span, stop_at: int | None = None) -> None:
         """Reads this partition from ``offset`` on."""
         position = self._consumer.place(tp, offset, None if stop_at is None else max(stop_at, offset))
         position.high_watermark, position.topic_id = span.end, span.topic_id
 
-    def drop(self, partitions: Iterable[TopicPartition]) -> None:
+    def unassign(self, partitions: Iterable[TopicPartition]) -> None:
         """Stops reading these partitions."""
         for tp in partitions:
             self._consumer.drop(tp)

@@ -28,7 +28,7 @@ class Repartitioning:
         self._partitions = range(partitions)
         self._next_ends, self._next_delete = clock.now(), clock.now() + DELETE_S
 
-    async def ends(self, *topics: str) -> dict[TopicPartition, int]:
+    async def fetch_end_offsets(self, *topics: str) -> dict[TopicPartition, int]:
         """The high watermarks. Raises KafkaError, ClientError."""
         return {
             TopicPartition(topic, index): end
@@ -36,17 +36,17 @@ class Repartitioning:
             for index, end in (await self._consumer.offsets(topic, self._partitions, LATEST)).items()
         }
 
-    async def origin_ends(self, *, needed: bool) -> dict[TopicPartition, int] | None:
-        """``ends`` of the repartitioned topics. Unless they are ``needed``: once a second, if the brokers answer."""
+    async def fetch_origin_end_offsets(self, *, needed: bool) -> dict[TopicPartition, int] | None:
+        """``fetch_end_offsets`` of the repartitioned topics. Unless they are ``needed``: once a second, if the brokers answer."""
         origins = [name for name, source in self._processor.sources.items() if source.routes]
         if not needed and clock.now() < self._next_ends:
             return None
         self._next_ends = clock.now() + ENDS_S
         if needed:
-            return await self.ends(*origins)
+            return await self.fetch_end_offsets(*origins)
         with contextlib.suppress(LogeionError, TimeoutError):
             async with clock.timeout(ENDS_S):
-                return await self.ends(*origins)
+                return await self.fetch_end_offsets(*origins)
         return None
 
     async def delete_before(self, offsets: Mapping[int, int], *, at_once: bool) -> None:

@@ -17,7 +17,7 @@ import msgspec
 
 from logeion.client import clock, telemetry
 from logeion.client.admin.retention import fetch_retention
-from logeion.client.blocking.background import background
+from logeion.client.blocking.background import get_background_loop
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.errors import TransactionFailedError, said
 from logeion.client.net.cluster import Cluster
@@ -35,7 +35,7 @@ from ..processor import Processor
 from ..state.clock_steps import ClockSteps
 from ..state.store import Store
 from ..state.stored_schemas import LOCAL, Schemas, Unframe
-from ..task.changelogs import looked_up_rows, rows_of
+from ..task.changelogs import global_table_rows, latest_rows_by_key
 from ..task.inputs import Fetched
 from ..task.keys import KeyCheck
 from . import layout, own_offsets
@@ -90,7 +90,7 @@ class Runtime:
         self._processor = processor
         self._cluster = cluster
         self._settings = settings
-        self._background = background()
+        self._background = get_background_loop()
         self._closing = contextlib.AsyncExitStack()
         self._tasks: dict[int, OwnedTask] = {}  # in the order in which they get to work
         self._everywhere: Copy | None = None
@@ -109,20 +109,20 @@ class Runtime:
     def run(self, stopped: Callable[[], bool]) -> None:
         """Works until ``stopped`` says so between two commits, or until the end. Raises what ``streams.run`` raises."""
         try:
-            self._wait(self._connect())
+            self._run_blocking(self._connect())
             while not stopped():
                 try:
-                    if self._turn():
-                        warn_of_overdue_timers(self._processor, self._machines(), wall_ms())
+                    if self._run_commit_cycle():
+                        warn_of_overdue_timers(self._processor, self._running_machines(), wall_ms())
                         break
                 except (DamagedError, errors.OffsetOutOfRangeError) as error:
                     # The start of a task rebuilds its file, or says why it cannot go on.
                     log.warning("%r takes its tasks up again: %s", self._processor, error)
-                    self._forget_all()
-            self._delete_taken(at_once=True)
+                    self._drop_all_tasks()
+            self._purge_repartition_topic(at_once=True)
         finally:
             try:
-                self._wait(self._closing.aclose())
+                self._run_blocking(self._closing.aclose())
             finally:
                 self._metrics.close()
                 for task in self._tasks.values():
@@ -130,10 +130,10 @@ class Runtime:
                 if self._everywhere is not None:
                     self._everywhere.store.close()
 
-    def _wait(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run_blocking(self, work: Coroutine[Any, Any, T]) -> T:
         return self._background.run(work)
 
-    def _on_loop(self, function: Callable[..., object], *arguments: object) -> None:
+    def _call_soon_on_loop(self, function: Callable[..., object], *arguments: object) -> None:
         """Has the client's loop call ``function``, before anything that is asked of it later."""
         self._background.loop.call_soon_threadsafe(function, *arguments)
 
@@ -141,18 +141,18 @@ class Runtime:
         cluster, processor, settings, closing = self._cluster, self._processor, self._settings, self._closing
         closing.push_async_callback(cluster.close)
         await cluster.start()
-        self._topics = await layout.prepare(cluster, processor)
+        self._topics = await layout.prepare_topics(cluster, processor)
         self._partitions = len(self._topics[processor.first_input].partitions)
         retentions = {topic: await fetch_retention(cluster, topic) for topic in table_topics(processor)}
         self._tables = TableWarnings(processor, retentions)
         self._offsets = GroupOffsets(cluster)
         self._schemas = Readers(cluster)
         closing.callback(self._schemas.close)
-        self._unframe: Unframe = lambda codec, record, raw: self._schemas.unframed(codec, raw)
+        self._unframe: Unframe = lambda codec, record, raw: self._schemas.payload_and_schema(codec, raw)
         topics = [source.topic for source in processor.sources.values()] + [
             source.topic for source in processor.everywhere
         ]
-        self._reads = {topic.name: self._schemas.of(topic) for topic in topics}
+        self._reads = {topic.name: self._schemas.decoder_for_topic(topic) for topic in topics}
         self._reader = Reader(cluster)
         closing.push_async_callback(self._reader.close)
         closing.callback(asyncio.create_task(self._watch_topics()).cancel)
@@ -162,8 +162,8 @@ class Runtime:
             self._keys = KeyCheck(processor, self._partitions)
             if self._partitions > 1:
                 self._tails = Tails(cluster, self._schemas, processor, self._partitions)
-                await self._tails.sample()
-                closing.callback(asyncio.create_task(self._tails.follow()).cancel)
+                await self._tails.sample_newest_keys()
+                closing.callback(asyncio.create_task(self._tails.sample_keys_forever()).cancel)
         self._group = Group(cluster, processor, settings.instance_id, settings.session_timeout_ms, self._reader.fail)
         closing.push_async_callback(self._group.close)
         if settings.leaves:
@@ -171,35 +171,35 @@ class Runtime:
         self._writer = Writer(cluster, f"{processor.name}.{settings.instance_id}", settings.transaction_timeout_ms)
         closing.push_async_callback(self._writer.close)
         await self._writer.producer.init_transactions()  # ends the transaction of a killed predecessor
-        await self._writer.prepare(processor.changelogs)
+        await self._writer.prepare_topics(processor.changelogs)
         if settings.to_end:
             inputs = [TopicPartition(name, task) for name in processor.sources for task in range(self._partitions)]
-            spans = await self._reader.spans(inputs)
+            spans = await self._reader.fetch_offset_ranges(inputs)
             self._ends = {
                 tp: span.end for tp, span in spans.items() if span.end > span.start and tp.topic != processor.exchange
             }
 
     async def _watch_topics(self) -> None:
-        self._reader.fail(await layout.changed(self._cluster, self._processor, self._topics))
+        self._reader.fail(await layout.wait_for_topic_change(self._cluster, self._processor, self._topics))
 
-    async def _grow(self) -> None:
-        self._topics = await layout.prepare(self._cluster, self._processor)
+    async def _adopt_new_partitions(self) -> None:
+        self._topics = await layout.prepare_topics(self._cluster, self._processor)
         self._partitions = len(self._topics[self._processor.first_input].partitions)
         await self._writer.producer.prepare(self._processor.checkpoints)
 
-    def _turn(self) -> bool:
+    def _run_commit_cycle(self) -> bool:
         """All from one commit to the next. Returns whether a run to the end is over."""
-        claims, assigned = self._wait(self._group.claims())
-        if not self._processor.has_state and layout.has_grown(self._cluster, self._processor, self._partitions):
-            self._forget_all()
-            self._wait(self._grow())
+        claims, assigned = self._run_blocking(self._group.current_assignment())
+        if not self._processor.has_state and layout.have_inputs_grown(self._cluster, self._processor, self._partitions):
+            self._drop_all_tasks()
+            self._run_blocking(self._adopt_new_partitions())
         # The group may know of new partitions earlier than this process.
-        self._follow({number: claim for number, claim in claims.items() if number < self._partitions})
-        starting = not assigned or len(self._machines()) < len(self._tasks)
-        self._fetch(0 if self._busy else STARTING_WAIT_S if starting else WAIT_S)
+        self._apply_assignment({number: claim for number, claim in claims.items() if number < self._partitions})
+        starting = not assigned or len(self._running_machines()) < len(self._tasks)
+        self._fetch_and_dispatch(0 if self._busy else STARTING_WAIT_S if starting else WAIT_S)
         until = clock.now() + COMMIT_S
         try:
-            while not self._work(until) and clock.now() < until and self._fetch(0):
+            while not self._run_machines(until) and clock.now() < until and self._fetch_and_dispatch(0):
                 pass
         except ProcessingError as error:
             telemetry.FAILED.add(1, self._processor.name, error.topic, telemetry.error_type(error.__cause__))
@@ -208,32 +208,34 @@ class Runtime:
         if not self._commit():
             return False
         self._trim_caches()
-        self._delete_taken()
+        self._purge_repartition_topic()
         if self._tasks:
             first = next(iter(self._tasks))
             self._tasks[first] = self._tasks.pop(first)
-        return self._settings.to_end and assigned and self._at_end()
+        return self._settings.to_end and assigned and self._is_group_at_end()
 
-    def _machines(self) -> list[Machine]:
+    def _running_machines(self) -> list[Machine]:
         return [task.machine for task in self._tasks.values() if task.machine is not None]
 
     # Tasks come and go
 
-    def _follow(self, claims: dict[int, Position]) -> None:
+    def _apply_assignment(self, claims: dict[int, Position]) -> None:
         processor = self._processor
         for number in [number for number, task in self._tasks.items() if task.claim is not claims.get(number)]:
-            self._forget(number)
+            self._drop_task(number)
         if self._everywhere is None:
             names = [lookup.topic.name for lookup in processor.everywhere]
             every = [
                 TopicPartition(name, partition.index) for name in names for partition in self._topics[name].partitions
             ]
-            spans = self._wait(self._reader.spans(every))
-            self._everywhere = self._copy("everywhere", names and [*names, LOCAL], spans, follow=True)
+            spans = self._run_blocking(self._reader.fetch_offset_ranges(every))
+            self._everywhere = self._open_store_copy("everywhere", names and [*names, LOCAL], spans, follow=True)
             for tp, place in self._everywhere.places.items():  # a file that may lack tombstones was just emptied
-                self._tables.watch(tp, spans[tp], place.offset, wall_ms() if tp in self._everywhere.continued else None)
+                self._tables.watch_partition(
+                    tp, spans[tp], place.offset, wall_ms() if tp in self._everywhere.continued else None
+                )
             self._everywhere_schemas = Schemas(self._everywhere.store, LOCAL, self._unframe)
-            checks.check_now(processor.everywhere, self._everywhere_schemas)
+            checks.check_state_at_once(processor.everywhere, self._everywhere_schemas)
             self._everywhere_schemas.save()
         new = [number for number in claims if number not in self._tasks]
         if not new:
@@ -242,163 +244,190 @@ class Runtime:
         changelogs = [TopicPartition(name, number) for name in processor.changelogs for number in new]
         # In this order. Once the offsets are stable, no earlier owner can commit anything beyond the ends. If a later
         # owner commits meanwhile, no checkpoint is read that lies beyond the other ends.
-        committed = self._wait(self._offsets.committed(processor.name, inputs, stable=True))
-        spans = self._wait(self._reader.spans(tp for tp in changelogs if tp.topic == processor.checkpoints))
-        spans |= self._wait(self._reader.spans(tp for tp in inputs + changelogs if tp not in spans))
-        source_id = functools.cache(lambda topic: self._wait(layout.source_id(self._cluster, topic)))
+        committed = self._run_blocking(self._offsets.committed(processor.name, inputs, stable=True))
+        spans = self._run_blocking(
+            self._reader.fetch_offset_ranges(tp for tp in changelogs if tp.topic == processor.checkpoints)
+        )
+        spans |= self._run_blocking(
+            self._reader.fetch_offset_ranges(tp for tp in inputs + changelogs if tp not in spans)
+        )
+        source_id = functools.cache(
+            lambda topic: self._run_blocking(layout.fetch_mirror_source_id(self._cluster, topic))
+        )
         for number in new:
             of_changelogs = {tp: spans[tp] for tp in changelogs if tp.partition == number}
             of_inputs = {tp: spans[tp] for tp in inputs if tp.partition == number}
-            copy = self._copy(f"task-{number}", processor.changelogs, of_changelogs, follow=False)
+            copy = self._open_store_copy(f"task-{number}", processor.changelogs, of_changelogs, follow=False)
             self._tasks[number] = OwnedTask(
                 processor, claims[number], copy, of_inputs, committed, self._unframe, source_id
             )
-        self._start_restored()
-        self._metrics.update(self._tasks.values(), self._everywhere, {})
+        self._start_restored_tasks()
+        self._metrics.update_gauges(self._tasks.values(), self._everywhere, {})
 
-    def _copy(self, name: str, topics: list[str], spans: dict[TopicPartition, Span], *, follow: bool) -> Copy:
+    def _open_store_copy(
+        self, name: str, topics: list[str], spans: dict[TopicPartition, Span], *, follow: bool
+    ) -> Copy:
         store = Store(self._settings.folder / f"{name}.sqlite" if topics else ":memory:", topics)
         try:
-            copy = Copy(store, spans, lambda topic: self._wait(layout.tombstones_kept_ms(self._cluster, topic)))
+            copy = Copy(
+                store, spans, lambda topic: self._run_blocking(layout.fetch_delete_retention_ms(self._cluster, topic))
+            )
         except BaseException:
             store.close()
             raise
-        for tp in spans if follow else copy.behind:
-            self._on_loop(self._reader.place, tp, copy.places[tp].offset, spans[tp], None if follow else spans[tp].end)
+        for tp in spans if follow else copy.lagging_partitions:
+            self._call_soon_on_loop(
+                self._reader.assign_at_offset, tp, copy.places[tp].offset, spans[tp], None if follow else spans[tp].end
+            )
         return copy
 
-    def _start_restored(self) -> None:
-        if self._everywhere is None or self._everywhere.behind:
+    def _start_restored_tasks(self) -> None:
+        if self._everywhere is None or self._everywhere.lagging_partitions:
             return
         waiting, until = [task for task in self._tasks.values() if task.machine is None], clock.now() + COMMIT_S
-        checked = [task for task in waiting if not task.copy.behind and task.checked(lambda: clock.now() >= until)]
+        checked = [
+            task
+            for task in waiting
+            if not task.copy.lagging_partitions and task.advance_validation(lambda: clock.now() >= until)
+        ]
         for task in checked:
             # If another task refuses this version, the earlier one must still fit all rows.
             if len(checked) == len(waiting) or not task.has_new_schemas:
-                self._on_loop(self._reader.drop, task.copy.spans)
-                complete_ms = {tp: task.complete_ms(tp.topic) for tp in task.inputs}
+                self._call_soon_on_loop(self._reader.unassign, task.copy.spans)
+                complete_ms = {tp: task.last_caught_up_ms(tp.topic) for tp in task.inputs}
                 for tp, offset in task.start(self._partitions, self._everywhere_schemas, self._reads).items():
-                    self._tables.watch(tp, task.inputs[tp], offset, complete_ms[tp])
+                    self._tables.watch_partition(tp, task.inputs[tp], offset, complete_ms[tp])
                     stop_at = (
                         self._ends.get(tp, 0)
                         if self._settings.to_end and tp.topic != self._processor.exchange
                         else None
                     )
-                    self._on_loop(self._reader.place, tp, offset, task.inputs[tp], stop_at)
-                self._set_up(task)
+                    self._call_soon_on_loop(self._reader.assign_at_offset, tp, offset, task.inputs[tp], stop_at)
+                self._configure_task_machine(task)
 
-    def _set_up(self, task: OwnedTask) -> None:
+    def _configure_task_machine(self, task: OwnedTask) -> None:
         assert task.machine is not None
         task.machine.keys = self._keys
         if self._keys is not None and self._tails is not None:
             for tp in task.inputs:
                 for offset, seen in self._tails.earlier.pop(tp, {}).items():
-                    if offset >= task.sampled_from(tp.topic):
-                        self._keys.saw(tp.topic, seen)
+                    if offset >= task.sampling_start_offset(tp.topic):
+                        self._keys.on_record_key(tp.topic, seen)
         if self._settings.to_end:
-            task.machine.runs_to(self._ends)
+            task.machine.set_stop_offsets(self._ends)
 
-    def _forget(self, number: int) -> None:
+    def _drop_task(self, number: int) -> None:
         task = self._tasks.pop(number)
-        self._on_loop(self._reader.drop, [*task.inputs, *task.copy.spans])
+        self._call_soon_on_loop(self._reader.unassign, [*task.inputs, *task.copy.spans])
         task.close()
 
-    def _forget_all(self) -> None:
+    def _drop_all_tasks(self) -> None:
         """Drops all that is uncommitted. The next turn takes the tasks up again from their files."""
         for number in list(self._tasks):
-            self._forget(number)
+            self._drop_task(number)
         if self._everywhere is not None:
-            self._on_loop(self._reader.drop, self._everywhere.spans)
+            self._call_soon_on_loop(self._reader.unassign, self._everywhere.spans)
             self._everywhere.store.close()
             self._everywhere = None
 
     # Work
 
-    def _fetch(self, wait_s: float) -> bool:
+    def _fetch_and_dispatch(self, wait_s: float) -> bool:
         """Passes news of the partitions to the machines and files. Returns whether any record has come."""
         everywhere = self._everywhere
         assert everywhere is not None
-        full = sum(machine.held for machine in self._machines() if not machine.waits) >= HELD_RECORDS
+        full = (
+            sum(
+                machine.buffered_record_count
+                for machine in self._running_machines()
+                if not machine.is_waiting_for_input
+            )
+            >= HELD_RECORDS
+        )
         wanted = [[tp] for tp in everywhere.spans]
         for task in self._tasks.values():
             if task.machine is None:
-                wanted += [[tp] for tp in task.copy.behind]
-            elif task.machine.held or not full:
-                wanted.append(task.machine.hungry)
-        news = self._wait(self._reader.poll(wanted, wait_s))
-        self._pass_on_ends(news)
-        self._pass_on_keys()
+                wanted += [[tp] for tp in task.copy.lagging_partitions]
+            elif task.machine.buffered_record_count or not full:
+                wanted.append(task.machine.inputs_needing_records)
+        news = self._run_blocking(self._reader.poll(wanted, wait_s))
+        self._dispatch_end_offsets(news)
+        self._dispatch_sampled_keys()
         for tp, fetched in news.items():
             if tp in self._tables.watches:
                 self._tables.check_fetch(tp, fetched)
             if tp in everywhere.spans:
-                self._copy_everywhere(everywhere, tp, fetched)
+                self._update_global_table(everywhere, tp, fetched)
             elif (task := self._tasks[tp.partition]).machine is not None:
-                task.machine.arrived(tp.topic, fetched)
+                task.machine.on_fetched(tp.topic, fetched)
             else:
-                task.copy.take(tp, rows_of(fetched.records), fetched)
+                task.copy.write_fetched_rows(tp, latest_rows_by_key(fetched.records), fetched)
                 self.counts.restored += len(fetched.records)
                 telemetry.RESTORED.add(len(fetched.records), self._processor.name)
-        self._start_restored()
-        self._metrics.update(self._tasks.values(), everywhere, news)
+        self._start_restored_tasks()
+        self._metrics.update_gauges(self._tasks.values(), everywhere, news)
         if arrived := any(fetched.records for fetched in news.values()):
-            self._schemas.forget_unknown()
+            self._schemas.clear_unknown_schemas()
         return arrived
 
-    def _pass_on_ends(self, news: dict[TopicPartition, Fetched]) -> None:
+    def _dispatch_end_offsets(self, news: dict[TopicPartition, Fetched]) -> None:
         if self._processor.routes and not self._settings.to_end:
             needed = any(fetched.records for tp, fetched in news.items() if tp.topic in self._processor.sources)
-            if ends := self._wait(self._repartitioning.origin_ends(needed=needed)):
-                for machine in self._machines():
-                    machine.saw_ends(ends, wall_ms())
+            if ends := self._run_blocking(self._repartitioning.fetch_origin_end_offsets(needed=needed)):
+                for machine in self._running_machines():
+                    machine.on_end_offsets(ends, wall_ms())
 
-    def _pass_on_keys(self) -> None:
+    def _dispatch_sampled_keys(self) -> None:
         while self._keys is not None and self._tails is not None and self._tails.found:
             tp, keys = self._tails.found.popitem()
             for seen in keys:
-                self._keys.saw(tp.topic, seen)
+                self._keys.on_record_key(tp.topic, seen)
 
-    def _delete_taken(self, *, at_once: bool = False) -> None:
+    def _purge_repartition_topic(self, *, at_once: bool = False) -> None:
         """Call it only while all is committed."""
         if self._processor.routes:
-            offsets = {machine.partition: machine.offsets[self._processor.exchange] for machine in self._machines()}
-            self._wait(self._repartitioning.delete_before(offsets, at_once=at_once))
+            offsets = {
+                machine.partition: machine.offsets[self._processor.exchange] for machine in self._running_machines()
+            }
+            self._run_blocking(self._repartitioning.delete_before(offsets, at_once=at_once))
 
-    def _copy_everywhere(self, copy: Copy, tp: TopicPartition, fetched: Fetched) -> None:
+    def _update_global_table(self, copy: Copy, tp: TopicPartition, fetched: Fetched) -> None:
         table = next(lookup for lookup in self._processor.everywhere if lookup.topic.name == tp.topic)
         schemas, read = self._everywhere_schemas, self._reads[tp.topic]
-        rows = self._with_schemas(partial(looked_up_rows, table, schemas, read, tp, fetched.records))
-        copy.take(tp, rows, fetched)
-        self._tables.watches[tp].note_processed(fetched.offset)
+        rows = self._call_fetching_schemas(partial(global_table_rows, table, schemas, read, tp, fetched.records))
+        copy.write_fetched_rows(tp, rows, fetched)
+        self._tables.watches[tp].on_processed_up_to(fetched.offset)
 
-    def _with_schemas(self, work: Callable[[], T]) -> T:
+    def _call_fetching_schemas(self, work: Callable[[], T]) -> T:
         while True:
             try:
                 return work()
             except SchemaNeededError as needed:
-                self._wait(self._schemas.fetch(needed))
+                self._run_blocking(self._schemas.fetch_schema(needed))
 
-    def _work(self, until: float) -> bool:
+    def _run_machines(self, until: float) -> bool:
         """Lets the machines work. Returns whether it is time to commit, though they have more to do."""
-        machines, now = self._machines(), clock.now
+        machines, now = self._running_machines(), clock.now
 
-        def work(machine: Machine) -> bool:
+        def run_machine(machine: Machine) -> bool:
             at_ms = wall_ms()
-            machine.doubts_clock = self._clock_steps.is_in_doubt(at_ms, now())
-            return machine.work(at_ms, COMMIT_BYTES - sum(task.size for task in machines), lambda: now() >= until)
+            machine.doubts_clock = self._clock_steps.check_for_clock_jump(at_ms, now())
+            return machine.process_records_and_timers(
+                at_ms, COMMIT_BYTES - sum(task.uncommitted_bytes for task in machines), lambda: now() >= until
+            )
 
         began = now()
-        self._busy = any(self._with_schemas(partial(work, machine)) for machine in machines)
+        self._busy = any(self._call_fetching_schemas(partial(run_machine, machine)) for machine in machines)
         telemetry.HANDLER_TIME.add(now() - began, self._processor.name)
         return self._busy
 
     def _trim_caches(self) -> None:
-        caches = [rows for machine in self._machines() for rows in machine.rows]
+        caches = [rows for machine in self._running_machines() for rows in machine.row_caches]
         if sum(rows.cached_bytes for rows in caches) > CACHE_BYTES:
             for rows in caches:
                 rows.drop_cache()
 
-    def _at_end(self) -> bool:
+    def _is_group_at_end(self) -> bool:
         """Whether the whole group has reached the ends. Till then this process may still have to take over a task."""
         if not all(task.machine is not None and task.machine.at_end for task in self._tasks.values()):
             return False
@@ -407,11 +436,11 @@ class Runtime:
         if not self._processor.routes:
             return True
         if self._exchange_ends is None:  # only now does that topic have all records
-            self._exchange_ends = self._wait(self._repartitioning.ends(self._processor.exchange))
+            self._exchange_ends = self._run_blocking(self._repartitioning.fetch_end_offsets(self._processor.exchange))
         return self._has_committed(self._exchange_ends)
 
     def _has_committed(self, ends: dict[TopicPartition, int]) -> bool:
-        committed = self._wait(self._offsets.committed(self._processor.name, list(ends))) if ends else {}
+        committed = self._run_blocking(self._offsets.committed(self._processor.name, list(ends))) if ends else {}
         return all(tp in committed and committed[tp].offset >= end for tp, end in ends.items())
 
     # A commit
@@ -419,9 +448,9 @@ class Runtime:
     def _commit(self) -> bool:
         """Commits all tasks in one transaction. Returns False if it was aborted."""
         for task in self._tasks.values():
-            task.note_complete(self._tables.watches)
+            task.update_caught_up_times(self._tables.watches)
         self._committing = [
-            (task, task.machine) for task in self._tasks.values() if task.machine and task.machine.uncommitted
+            (task, task.machine) for task in self._tasks.values() if task.machine and task.machine.has_uncommitted_work
         ]
         if not self._committing:
             return True
@@ -431,7 +460,7 @@ class Runtime:
             self.send_offsets()
             self.commit_transaction()
         except (TransactionFailedError, errors.IllegalGenerationError) as error:
-            self._wait(self._writer.producer.abort_transaction())
+            self._run_blocking(self._writer.producer.abort_transaction())
             cause = error.__cause__ or error
             telemetry.COMMITS.add(1, self._processor.name, telemetry.error_type(cause))
             if isinstance(cause, FINAL):
@@ -441,11 +470,11 @@ class Runtime:
             if self._aborts == ABORTS_MAX:
                 if isinstance(cause, EXPELLED):
                     what = f"{self._processor!r} has lost its tasks before a commit, again and again"
-                    raise TransactionFailedError(f"{what}; {self._group.member.session_advice}") from cause
+                    raise TransactionFailedError(f"{what}; {self._group.member.session_timeout_hint}") from cause
                 raise
             log.warning("%r repeats its work since the last commit: %s", self._processor, said(cause))
-            self._forget_all()
-            self._wait(clock.sleep(backoff_s(self._aborts)))
+            self._drop_all_tasks()
+            self._run_blocking(clock.sleep(backoff_s(self._aborts)))
             return False
         self._aborts = 0
         self.save()
@@ -455,18 +484,18 @@ class Runtime:
         """Begins the transaction, and adds the outputs. Handlers have run before, so they cannot make it time out."""
         outputs = [output for _, machine in self._committing for output in machine.outputs]
 
-        async def send() -> None:
-            await self._writer.prepare({output.topic for output in outputs})
-            await self._writer.warn_of_due(outputs, wall_ms())
+        async def begin_and_send_outputs() -> None:
+            await self._writer.prepare_topics({output.topic for output in outputs})
+            await self._writer.warn_if_past_retention(outputs, wall_ms())
             await self._writer.producer.begin_transaction()
             await self._writer.send(outputs)
 
-        self._wait(send())
+        self._run_blocking(begin_and_send_outputs())
 
     def send_changes(self) -> None:
         """Adds each changed key, and a checkpoint of each task."""
-        changes = [change for _, machine in self._committing for change in machine.changes()]
-        self._last_changes = self._wait(self._writer.send(changes))
+        changes = [change for _, machine in self._committing for change in machine.build_changelog_records()]
+        self._last_changes = self._run_blocking(self._writer.send(changes))
 
     def send_offsets(self) -> None:
         """Adds the group's offsets, and waits until the brokers have all records.
@@ -474,27 +503,27 @@ class Runtime:
         Unchanged offsets count too. By them the coordinator refuses an expelled member, and makes the next owner wait.
         """
         offsets = {
-            TopicPartition(topic, machine.partition): own_offsets.own(offset)
-            for machine in self._machines()
+            TopicPartition(topic, machine.partition): own_offsets.tag_as_own_commit(offset)
+            for machine in self._running_machines()
             for topic, offset in machine.offsets.items()
         }
         claims = [task.claim for task in self._tasks.values()]
 
-        async def send() -> None:
-            identity = self._group.identity(claims)
+        async def send_offsets_and_flush() -> None:
+            identity = self._group.identity_for_commit(claims)
             try:
                 await self._writer.producer.send_offsets_to_transaction(offsets, identity)
             except TransactionFailedError as error:
                 if isinstance(error.__cause__, errors.IllegalGenerationError | errors.UnknownMemberIdError):
-                    self._group.outdated(identity)
+                    self._group.mark_identity_stale(identity)
                 raise
             await self._writer.producer.flush()
 
-        self._wait(send())
+        self._run_blocking(send_offsets_and_flush())
 
     def commit_transaction(self) -> None:
         """Commits. An unknown result raises an error that ends the run: the next start finds the result in the log."""
-        self._wait(self._writer.producer.commit_transaction())
+        self._run_blocking(self._writer.producer.commit_transaction())
 
     def save(self) -> None:
         """Writes the committed rows to the files, which are therefore never ahead of the changelogs."""
@@ -502,7 +531,7 @@ class Runtime:
         self.counts.commits += 1
         telemetry.COMMITS.add(1, self._processor.name, "")
         for task, machine in self._committing:
-            self._notices.committed(self._processor, machine, self.counts, clock.now())
-            self._metrics.committed(machine)
-            task.copy.committed(machine.changed_rows, ends)
-            machine.saved(self.counts)
+            self._notices.log_commit_warnings(self._processor, machine, self.counts, clock.now())
+            self._metrics.on_commit(machine)
+            task.copy.write_committed_rows(machine.changed_rows, ends)
+            machine.on_committed(self.counts)

@@ -15,46 +15,48 @@ _forking = threading.local()
 
 
 @contextlib.contextmanager
-def noting_signals(signals: list[int]) -> Iterator[None]:
+def capture_stop_signals(signals: list[int]) -> Iterator[None]:
     """Notes the first SIGTERM or SIGINT in ``signals``. A second one acts as it did before."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
 
-    def note(number: int, frame: object) -> None:
+    def on_stop_signal(number: int, frame: object) -> None:
         signals.append(number)
-        _restore()
+        _restore_signal_handlers()
 
     for number in (signal.SIGTERM, signal.SIGINT):
         _replaced.setdefault(number, signal.getsignal(number))
-        signal.signal(number, note)
+        signal.signal(number, on_stop_signal)
     try:
         yield
     finally:
-        _restore()
+        _restore_signal_handlers()
 
 
-def _restore() -> None:
+def _restore_signal_handlers() -> None:
     for number, handler in list(_replaced.items()):
         signal.signal(number, signal.SIG_DFL if handler is None else handler)
     _replaced.clear()
 
 
-def _block() -> None:
+def _block_stop_signals() -> None:
     """Python drops a signal that reaches a child before the child has restored its handlers. So the signal waits."""
     _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, list(_replaced))
 
 
-def _unblock() -> None:
+def _unblock_stop_signals() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, _forking.mask)
 
 
-def _in_child() -> None:
+def _after_fork_in_child() -> None:
     try:
-        _restore()
+        _restore_signal_handlers()
     finally:
-        _unblock()
+        _unblock_stop_signals()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_block, after_in_parent=_unblock, after_in_child=_in_child)
+    os.register_at_fork(
+        before=_block_stop_signals, after_in_parent=_unblock_stop_signals, after_in_child=_after_fork_in_child
+    )

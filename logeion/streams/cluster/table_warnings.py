@@ -8,7 +8,7 @@ from logeion.client.admin.retention import Retention
 from logeion.client.positions import TopicPartition
 
 from ..processor import Processor
-from ..task.changelogs import start_anew
+from ..task.changelogs import format_state_reset_hint
 from ..task.inputs import Fetched
 from ..task.table_gaps import TombstoneWatch, can_delete_rows
 from .copies import log, wall_ms
@@ -37,31 +37,35 @@ class TableWarnings:
             if can_delete_rows(retentions[topic]):
                 self._warn_of_retention(topic, "loses the rows that retention deletes, whenever it is loaded again")
 
-    def watch(self, tp: TopicPartition, span: Span, offset: int, complete_ms: int | None) -> None:
+    def watch_partition(self, tp: TopicPartition, span: Span, offset: int, complete_ms: int | None) -> None:
         """Begins to follow a partition, if it is a table's. ``complete_ms`` is None if the table is empty."""
         if tp.topic not in self._retentions:
             return
         self.watches[tp] = TombstoneWatch(offset, wall_ms() if complete_ms is None else complete_ms)
-        self.watches[tp].note_end(span.end, wall_ms())
+        self.watches[tp].on_end_offset(span.end, wall_ms())
         retention = self._retentions[tp.topic]
         if complete_ms is None and span.start > 0 and (retention is None or can_delete_rows(retention)):
             self._warn_of_retention(tp.topic, "may lack rows: retention or a trim has deleted the oldest records")
 
     def check_fetch(self, tp: TopicPartition, fetched: Fetched) -> None:
         """Takes the news of a partition that is in ``watches``."""
-        if self.watches[tp].check_fetch(fetched, self._retentions[tp.topic], wall_ms()):
+        if self.watches[tp].detect_missed_tombstone(fetched, self._retentions[tp.topic], wall_ms()):
             is_local = tp.topic in self._everywhere
-            cure = "stop the process, and delete its everywhere.sqlite" if is_local else start_anew(self._processor)
-            self._warn(
+            cure = (
+                "stop the process, and delete its everywhere.sqlite"
+                if is_local
+                else format_state_reset_hint(self._processor)
+            )
+            self._warn_once(
                 tp.topic,
                 "may keep deleted keys: it was behind for longer than the topic's delete.retention.ms, and compaction "
                 f"may have dropped tombstones. Set that above your longest pause. For an exact table, {cure}",
             )
 
     def _warn_of_retention(self, topic: str, text: str) -> None:
-        self._warn(topic, f"{text}. To keep each key: logeion topic config {topic} --set cleanup.policy=compact")
+        self._warn_once(topic, f"{text}. To keep each key: logeion topic config {topic} --set cleanup.policy=compact")
 
-    def _warn(self, topic: str, text: str) -> None:
+    def _warn_once(self, topic: str, text: str) -> None:
         if (topic, text) not in self._warned:
             self._warned.add((topic, text))
             log.warning("the table of %s in %r %s", topic, self._processor, text)

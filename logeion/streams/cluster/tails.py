@@ -41,22 +41,22 @@ class Tails:
         self._partitions = range(partitions)
         self._records = min(RECORDS, KEYS_MAX // partitions + 1)
         self._reads = {
-            name: schemas.of(Topic(name, key=source.topic.types[0], codec=source.topic.types[2]))
+            name: schemas.decoder_for_topic(Topic(name, key=source.topic.types[0], codec=source.topic.types[2]))
             for name, source in processor.sources.items()
             if source.handlers
         }
         self._ends: dict[TopicPartition, int] = {}
 
-    async def follow(self) -> None:
+    async def sample_keys_forever(self) -> None:
         """Samples again and again. The pauses grow once records have come."""
         pause_s = FIRST_PAUSE_S
         while True:
             await clock.sleep(pause_s)
-            await self.sample()
+            await self.sample_newest_keys()
             if self._ends:
                 pause_s = min(2 * pause_s, PAUSE_S)
 
-    async def sample(self) -> None:
+    async def sample_newest_keys(self) -> None:
         """Samples the partitions that have grown. The tasks meet any trouble too, and report it."""
         with contextlib.suppress(LogeionError, TimeoutError):
             async with (
@@ -70,9 +70,9 @@ class Tails:
                 ) as consumer,
                 clock.timeout(TIMEOUT_S),
             ):
-                await self._fetch(consumer)
+                await self._fetch_newest_keys(consumer)
 
-    async def _fetch(self, consumer: Consumer) -> None:
+    async def _fetch_newest_keys(self, consumer: Consumer) -> None:
         if self._committed is None:
             streams = [name for name, source in self._processor.sources.items() if not source.is_table]
             every = [TopicPartition(name, index) for name in streams for index in self._partitions]
@@ -88,7 +88,7 @@ class Tails:
         while consumer.assignment and (fetched := await consumer.getmany()):
             for tp, records in fetched.items():
                 distinct = {raw.key: raw for raw in records if raw.key}.values()
-                keys = {raw.offset: await self._seen(tp, raw) for raw in distinct}
+                keys = {raw.offset: await self._decode_sampled_key(tp, raw) for raw in distinct}
                 if committed := self._committed.get(tp):
                     earlier = {offset: keys.pop(offset) for offset in list(keys) if offset < committed.offset}
                     self.earlier[tp] = self.earlier.get(tp, {}) | earlier
@@ -98,12 +98,12 @@ class Tails:
                 if sizes[tp] >= 4 * FETCH_BYTES:
                     consumer.drop(tp)
 
-    async def _seen(self, tp: TopicPartition, raw: RawRecord) -> Seen:
+    async def _decode_sampled_key(self, tp: TopicPartition, raw: RawRecord) -> Seen:
         while True:
             try:
                 return Seen(self._reads[tp.topic](tp, raw).key, tp.partition, raw.key or b"")
             except SchemaNeededError as needed:
-                await self._schemas.fetch(needed)
+                await self._schemas.fetch_schema(needed)
             except Exception as error:  # a key's class may raise anything; on_error decides when a task gets there
                 log.debug("the sample of keys leaves out a record: %s", error)
                 return Seen(None, tp.partition, b"")

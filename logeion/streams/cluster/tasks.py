@@ -13,7 +13,7 @@ from ..errors import StreamsError
 from ..machine import Machine
 from ..processor import Processor
 from ..state.stored_schemas import Schemas, Unframe
-from ..task.changelogs import checkpoint_of, start_anew
+from ..task.changelogs import format_state_reset_hint, load_checkpoint
 from ..task.checkpoint import Checkpoint
 from ..task.inputs import Fetched
 from ..task.table_gaps import TombstoneWatch
@@ -25,7 +25,7 @@ from .reader import Span
 class OwnedTask:
     """``inputs`` has the span of each input, and ``group_offsets`` what the group has committed, both at the claim.
 
-    ``source_id`` gives ``layout.source_id`` of an input.
+    ``source_id`` gives ``layout.fetch_mirror_source_id`` of an input.
     """
 
     def __init__(
@@ -47,9 +47,9 @@ class OwnedTask:
         self._ends = {tp: span.end for tp, span in inputs.items()}
         self._source_id = source_id
         self._schemas = Schemas(copy.store, processor.checkpoints, unframe)
-        self._steps = self._check()
+        self._steps = self._validate_restored_state()
 
-    def checked(self, enough: Callable[[], bool]) -> bool:
+    def advance_validation(self, enough: Callable[[], bool]) -> bool:
         """Checks a restored task until it has had ``enough``. Returns whether it is done. Raises as ``start``."""
         return not any(enough() for _ in self._steps)
 
@@ -58,25 +58,25 @@ class OwnedTask:
         """Whether the first commit of a checked task will store other types."""
         return bool(self._schemas.changed)
 
-    def sampled_from(self, topic: str) -> int:
+    def sampling_start_offset(self, topic: str) -> int:
         """Of a started task: where it first began in this input, or went on after a reset."""
         return self._checkpoint.sampled_from[topic]
 
-    def complete_ms(self, topic: str) -> int | None:
+    def last_caught_up_ms(self, topic: str) -> int | None:
         """Of a checked task: when it last had all records of a table's input. None if it has not read any."""
         checkpoint = self._checkpoint
         if not checkpoint.offsets.get(topic):
             return None
         return checkpoint.complete_ms.get(topic, checkpoint.times.stream_ms)  # release 0.3.0 kept only the second
 
-    def note_complete(self, watches: Mapping[TopicPartition, TombstoneWatch]) -> None:
-        """Brings ``complete_ms`` up to date, for the next commit."""
+    def update_caught_up_times(self, watches: Mapping[TopicPartition, TombstoneWatch]) -> None:
+        """Brings ``last_caught_up_ms`` up to date, for the next commit."""
         for tp in self.inputs:
             if self.machine is not None and (watch := watches.get(tp)) is not None:
-                watch.note_processed(self.machine.offsets[tp.topic])
+                watch.on_processed_up_to(self.machine.offsets[tp.topic])
                 self._checkpoint.complete_ms[tp.topic] = watch.complete_ms
 
-    def lags(self, news: Mapping[TopicPartition, Fetched]) -> dict[TopicPartition, int]:
+    def lag_by_partition(self, news: Mapping[TopicPartition, Fetched]) -> dict[TopicPartition, int]:
         """By input, the offsets that are not processed. During the restore: as they were at the claim."""
         if self.machine is None:
             offsets = {tp.topic: self._group_offsets[tp].offset for tp in self.inputs if tp in self._group_offsets}
@@ -88,30 +88,33 @@ class OwnedTask:
     def close(self) -> None:
         """Drops all that is uncommitted, and closes the file."""
         if self.machine is not None:
-            self.machine.dropped()
+            self.machine.on_dropped()
         self.copy.store.close()
 
-    def _check(self) -> Iterator[None]:
+    def _validate_restored_state(self) -> Iterator[None]:
         processor = self._processor
-        self._checkpoint = checkpoint = checkpoint_of(processor, self.copy.store)
+        self._checkpoint = checkpoint = load_checkpoint(processor, self.copy.store)
         for tp, span in self.copy.spans.items():
             if span.end < checkpoint.written.get(tp.topic, 0):
                 raise StreamsError(
                     f"the changelog {tp.topic}[{tp.partition}] has lost state: it was made again, or cut short",
-                    start_anew(processor),
+                    format_state_reset_hint(processor),
                 )
-        yield from checks.check(processor.states, self._schemas)
+        yield from checks.check_state_in_steps(processor.states, self._schemas)
 
     def start(self, partitions: int, everywhere: Schemas, reads: Mapping[str, Read]) -> dict[TopicPartition, int]:
         """Makes the machine of a checked task. Returns where to read each input. Raises StreamsError, StoreError."""
         processor, checkpoint = self._processor, self._checkpoint
-        offsets = {tp: self._offset(checkpoint, tp, span) for tp, span in self.inputs.items()}
+        offsets = {tp: self._resolve_start_offset(checkpoint, tp, span) for tp, span in self.inputs.items()}
         for tp, offset in offsets.items():
             goes_on = checkpoint.offsets.get(tp.topic) == offset
             if not goes_on or checkpoint.sampled_from.get(tp.topic, offset) >= offset:  # a restore lowers offsets
                 checkpoint.sampled_from[tp.topic] = offset
             topic_id = self.inputs[tp].topic_id
-            if self._group_offsets.get(tp) != own_offsets.own(offset) or checkpoint.topic_ids.get(tp.topic) != topic_id:
+            if (
+                self._group_offsets.get(tp) != own_offsets.tag_as_own_commit(offset)
+                or checkpoint.topic_ids.get(tp.topic) != topic_id
+            ):
                 checkpoint.offsets.pop(tp.topic, None)  # so that a commit follows, which stores both
             checkpoint.topic_ids[tp.topic] = topic_id
         starts = {tp.topic: (offset, reads[tp.topic]) for tp, offset in offsets.items()}
@@ -119,7 +122,7 @@ class OwnedTask:
         self.machine = Machine(processor, self.claim.tp.partition, partitions, schemas, checkpoint, starts)
         return offsets
 
-    def _offset(self, checkpoint: Checkpoint, tp: TopicPartition, span: Span) -> int:
+    def _resolve_start_offset(self, checkpoint: Checkpoint, tp: TopicPartition, span: Span) -> int:
         """The checkpoint decides, since a group's offsets expire. They count where someone else has set them."""
         processor, where = self._processor, f"{tp.topic}[{tp.partition}]"
         reset = f"logeion group reset {processor.name} -t {tp.topic}:{tp.partition}"
@@ -127,14 +130,16 @@ class OwnedTask:
         topic_id = checkpoint.topic_ids.get(tp.topic, "")
         # A mirror's copy has another id, but the same offsets.
         is_same = topic_id == span.topic_id or (bool(topic_id) and topic_id == self._source_id(tp.topic))
-        if of_group is not None and not own_offsets.is_own(of_group.offset, of_group.metadata):
+        if of_group is not None and not own_offsets.is_own_commit(of_group.offset, of_group.metadata):
             if offset is None or is_same:
-                self._check_reset(tp, span, offset, of_group.offset)
+                self._check_offset_reset(tp, span, offset, of_group.offset)
             offset = of_group.offset
         elif offset is None:
             return span.start
         elif not is_same:
-            offset = None if of_group is None else own_offsets.translated(of_group.metadata, topic_id, offset)
+            offset = (
+                None if of_group is None else own_offsets.translate_restored_offset(of_group.metadata, topic_id, offset)
+            )
             if offset is None:
                 is_hidden = self._source_id(tp.topic) is None
                 grant = "if a mirror has copied it, grant DescribeConfigs on it; else " if is_hidden else ""
@@ -152,7 +157,7 @@ class OwnedTask:
             )
         return offset
 
-    def _check_reset(self, tp: TopicPartition, span: Span, reached: int | None, wanted: int) -> None:
+    def _check_offset_reset(self, tp: TopicPartition, span: Span, reached: int | None, wanted: int) -> None:
         processor, source = self._processor, self._processor.sources[tp.topic]
         what = f"the group of {processor!r} was set to offset {wanted} of {tp.topic}[{tp.partition}]"
         reset = f"logeion group reset {processor.name} -t {tp.topic}"
@@ -162,5 +167,5 @@ class OwnedTask:
         elif wanted < reached <= span.end and processor.has_state:
             raise StreamsError(
                 f"{what}, but its state has the records before {reached} already, and would count them twice",
-                f"to replay, {start_anew(processor)}. To undo the reset: logeion group delete {processor.name} --yes",
+                f"to replay, {format_state_reset_hint(processor)}. To undo the reset: logeion group delete {processor.name} --yes",
             )

@@ -12,7 +12,7 @@ from logeion.client.errors import BufferFullError
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.deliveries import Delivery
-from logeion.client.producer.record_bytes import size_bound
+from logeion.client.producer.record_bytes import record_size_upper_bound
 from logeion.client.registry.registered import Registered
 from logeion.client.topics import Topic
 from logeion.wire.errors import UnknownTopicOrPartitionError
@@ -20,7 +20,7 @@ from logeion.wire.errors import UnknownTopicOrPartitionError
 from ..draft import EVERY_PARTITION, Output
 from ..errors import StreamsError
 from .copies import log
-from .layout import existing
+from .layout import require_topic
 from .reader import FETCH_BYTES
 
 
@@ -41,17 +41,17 @@ class Writer:
         self._partitions: dict[str, int] = {}
         self._due_records = DueRecords(cluster)
 
-    async def prepare(self, topics: Iterable[str | Topic[object, object]]) -> None:
+    async def prepare_topics(self, topics: Iterable[str | Topic[object, object]]) -> None:
         """Finds these topics and registers their schemas. That may take longer than a transaction may."""
         for topic in topics:
             if isinstance(topic, Topic):
-                await self._registered.register(topic)
+                await self._registered.register_schemas(topic)
                 topic = topic.name
             if topic not in self._partitions:
-                await existing(self._cluster, topic, auto_create=True)
+                await require_topic(self._cluster, topic, auto_create=True)
                 self._partitions[topic] = await self.producer.prepare(topic)
 
-    async def warn_of_due(self, outputs: Sequence[Output], wall_ms: int) -> None:
+    async def warn_if_past_retention(self, outputs: Sequence[Output], wall_ms: int) -> None:
         """Warns once for each topic of outputs that its retention may delete at once."""
         oldest: dict[str | Topic[object, object], int] = {}
         young_ms = wall_ms - CHECKED_AGE_MS
@@ -69,7 +69,7 @@ class Writer:
         for topic, value, key, headers, partition, timestamp_ms in map(msgspec.structs.astuple, outputs):
             if not isinstance(topic, str):
                 try:
-                    value, key = self._registered.framed(topic, value, key)
+                    value, key = self._registered.prefix_schema_ids(topic, value, key)
                 except ValueError as error:
                     raise StreamsError(str(error), "fix the handler, or register a schema that fits") from error
                 topic = topic.name
@@ -82,7 +82,7 @@ class Writer:
                     placed = place(topic, value, key, headers, partition, timestamp_ms)
                     break
                 except BufferFullError:
-                    await self.producer.room(size_bound(key, value, headers))
+                    await self.producer.room(record_size_upper_bound(key, value, headers))
                 except UnknownTopicOrPartitionError as error:
                     raise StreamsError(str(error), "fix the handler's partition=") from error
             if partition is not None:

@@ -12,21 +12,24 @@ from typing import Any
 from ..errors import StreamsError
 from ..state.stored_schemas import Schema, Schemas, digest_of
 from ..tables import Everywhere, State
-from .class_changes import changed_fields, refused_change, widens_ints
-from .misreadings import Comparison, as_constructed, may_be_rounded, untyped
+from .class_changes import changed_fields, find_incompatible_change, widens_ints
+from .misreadings import Comparison, decode_untyped, may_be_rounded, normalize_decoded_value
 
 _SELF_DESCRIBING = ("json", "msgpack")
 
 
-def check(states: Iterable[State[Any, Any]], schemas: Schemas) -> Iterator[None]:
+def check_state_in_steps(states: Iterable[State[Any, Any]], schemas: Schemas) -> Iterator[None]:
     """Reads all rows of each state whose types have changed, and notes its schema. Raises StreamsError, StoreError.
 
     Yields after each row, because a large table takes longer than the group waits for a member.
     """
     for state in states:
-        if schemas.writers(state.name).schemas[-1:] == (digest_of(state.schema),):
+        if schemas.writer_schemas(state.name).schemas[-1:] == (digest_of(state.schema),):
             continue
-        reading, first_rows = Reading(state, schemas, _hint(state, schemas)), schemas.store.page(state.topic.name, b"")
+        reading, first_rows = (
+            Reading(state, schemas, _format_recovery_hint(state, schemas)),
+            schemas.store.read_page(state.topic.name, b""),
+        )
         if first_rows:
             reading.check_types(first_rows)
         for row in schemas.store.items(state.topic.name):
@@ -34,20 +37,20 @@ def check(states: Iterable[State[Any, Any]], schemas: Schemas) -> Iterator[None]
             if reading.has_other_keys:
                 reading.check_key(key)
             for value in values if reading.has_other_values else ():
-                reading.value(value)
+                reading.decode_and_check_value(value)
             yield
-        schemas.note(state.name, state.schema, alone=not first_rows)
+        schemas.record_writer_schema(state.name, state.schema, alone=not first_rows)
         if state.avro is not None:
-            schemas.note_first_avro(state.name, state.avro.source)
+            schemas.record_first_avro_schema(state.name, state.avro.source)
 
 
-def check_now(states: Iterable[State[Any, Any]], schemas: Schemas) -> None:
-    """``check`` in one step."""
-    for _ in check(states, schemas):
+def check_state_at_once(states: Iterable[State[Any, Any]], schemas: Schemas) -> None:
+    """``check_state_in_steps`` in one step."""
+    for _ in check_state_in_steps(states, schemas):
         pass
 
 
-def _hint(state: State[Any, Any], schemas: Schemas) -> str:
+def _format_recovery_hint(state: State[Any, Any], schemas: Schemas) -> str:
     back = "go back to the earlier type, and give new fields a default"
     if isinstance(state, Everywhere):
         return f"{back}; or, if the topic still has all keys, delete {schemas.store.path} to read it again"
@@ -63,7 +66,9 @@ class Reading:
         self._state, self._hint = state, hint
         self._decode = partial(state.value_in, schemas)
         own, foreign = state.schema, state.copy_of is not None
-        self._earlier = [schemas.schema(digest, Schema) for digest in reversed(schemas.writers(state.name).schemas)]
+        self._earlier = [
+            schemas.schema_by_digest(digest, Schema) for digest in reversed(schemas.writer_schemas(state.name).schemas)
+        ]
         self._last = last = self._earlier[0] if self._earlier else own
         self.has_other_keys: bool = (last.key, last.avro_key) != (own.key, own.avro_key)
         # A release without schemas could decode all that it stored, except what a table_of had encoded as JSON.
@@ -72,7 +77,7 @@ class Reading:
         self._key_changes = changed_fields(last.key, own.key) if self.has_other_keys else (set(), False)
         self._decode_key = state.topic.decode_key
         if self.has_other_keys and last.avro_key and own.avro_key:
-            self._decode_key = state.topic.schemas["key"].decoder(last.avro_key)
+            self._decode_key = state.topic.schemas["key"].build_decoder(last.avro_key)
         compared = self._earlier if self.has_other_values and own.value.form in _SELF_DESCRIBING else []
         self._values = [Comparison(old.value, own.value, foreign=foreign, outdated=old is not last) for old in compared]
         self._rounds = state.avro is not None and widens_ints(last.value, own.value)
@@ -81,20 +86,20 @@ class Reading:
         """The first check of state that has rows."""
         own = self._state.schema
         for part, old, new in (("keys", self._last.key, own.key), ("values", self._last.value, own.value)):
-            if old != new and (reason := refused_change(old, new, is_rollback=own in self._earlier)):
-                raise self._refusal(f"the type of its {part} has changed: {reason}")
+            if old != new and (reason := find_incompatible_change(old, new, is_rollback=own in self._earlier)):
+                raise self._incompatible_state_error(f"the type of its {part} has changed: {reason}")
         if self._earlier:
             return
         # A release without schemas checked neither a key nor a table_of's value, so a single misfit proves no change.
         parts = [self._state.parts(*row) for row in some_rows]
-        self._decode_any("key", self._decode_key, [key for key, _ in parts])
+        self._require_one_decodable("key", self._decode_key, [key for key, _ in parts])
         if not self.has_other_values:
-            self._decode_any("value", self._decode, [value for _, values in parts for value in values])
+            self._require_one_decodable("value", self._decode, [value for _, values in parts for value in values])
 
-    def _decode_any(self, part: str, decode: Callable[[bytes], Any], some: list[bytes]) -> None:
+    def _require_one_decodable(self, part: str, decode: Callable[[bytes], Any], some: list[bytes]) -> None:
         for left, stored in reversed(list(enumerate(some))):
             try:
-                self._decoded(part, decode, stored)
+                self._decode_or_raise(part, decode, stored)
                 return
             except StreamsError:
                 if not left:
@@ -102,33 +107,35 @@ class Reading:
 
     def check_key(self, stored: bytes) -> None:
         """A key must keep its meaning, and also its bytes."""
-        key, form = self._decoded("key", self._decode_key, stored), self._last.key.form
-        if form in _SELF_DESCRIBING and (fault := self._keys.fault(untyped(form, stored), key)):
-            raise self._refusal(f"key{fault}")
+        key, form = self._decode_or_raise("key", self._decode_key, stored), self._last.key.form
+        if form in _SELF_DESCRIBING and (fault := self._keys.find_mismatch(decode_untyped(form, stored), key)):
+            raise self._incompatible_state_error(f"key{fault}")
         if any(self._key_changes):
-            as_constructed(key, *self._key_changes)
-        if (again := self._decoded("key", lambda _: self._state.encoded_key(key), stored)) != stored:
-            raise self._refusal(f"the key {stored[:80]!r} is now encoded as {again[:80]!r}, and would not be found")
+            normalize_decoded_value(key, *self._key_changes)
+        if (again := self._decode_or_raise("key", lambda _: self._state.encoded_key(key), stored)) != stored:
+            raise self._incompatible_state_error(
+                f"the key {stored[:80]!r} is now encoded as {again[:80]!r}, and would not be found"
+            )
 
-    def value(self, stored: bytes) -> Any:
+    def decode_and_check_value(self, stored: bytes) -> Any:
         """The checked value."""
-        value = self._decoded("value", self._decode, stored)
+        value = self._decode_or_raise("value", self._decode, stored)
         if self._rounds and may_be_rounded(value):
-            raise self._refusal(f"an int has become a float, and may be rounded in {value!r:.200}")
+            raise self._incompatible_state_error(f"an int has become a float, and may be rounded in {value!r:.200}")
         if self._values:
-            data = self._decoded("value", partial(untyped, self._last.value.form), stored)
+            data = self._decode_or_raise("value", partial(decode_untyped, self._last.value.form), stored)
             for comparison in self._values:
-                if fault := comparison.fault(data, value):
-                    raise self._refusal(f"value{fault}")
+                if fault := comparison.find_mismatch(data, value):
+                    raise self._incompatible_state_error(f"value{fault}")
                 if not comparison.reads_more:
                     break
         return value
 
-    def _decoded(self, part: str, decode: Callable[[bytes], Any], stored: bytes) -> Any:
+    def _decode_or_raise(self, part: str, decode: Callable[[bytes], Any], stored: bytes) -> Any:
         try:
             return decode(stored)
         except (ValueError, TypeError) as cause:
-            raise self._refusal(f"the {part} {stored[:80]!r} cannot be decoded: {cause}") from cause
+            raise self._incompatible_state_error(f"the {part} {stored[:80]!r} cannot be decoded: {cause}") from cause
 
-    def _refusal(self, reason: str) -> StreamsError:
+    def _incompatible_state_error(self, reason: str) -> StreamsError:
         return StreamsError(f"{self._state!r} does not fit its rows in {self._state.topic.name}: {reason}", self._hint)

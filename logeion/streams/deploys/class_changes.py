@@ -21,12 +21,14 @@ _WIDER = {
 _ARRAYS = ("list", "set", "tuple")  # one form in JSON and MessagePack
 
 
-def refused_change(old: Outline, new: Outline, *, is_rollback: bool) -> str | None:
+def find_incompatible_change(old: Outline, new: Outline, *, is_rollback: bool) -> str | None:
     """The reason, or None. A rollback may take several steps back at once, so it is never taken for a rename."""
     if old.form != new.form:
         return f"it was stored as {old.form}, and is now read as {new.form}"
     pairs = _Pairs(old, new)
-    if (reason := next(pairs.faults(old.kinds, new.kinds, "the type"), None)) is not None or is_rollback:
+    if (
+        reason := next(pairs.find_incompatibilities(old.kinds, new.kinds, "the type"), None)
+    ) is not None or is_rollback:
         return reason
     for owner, lost in pairs.lost:
         for other_owner, gained in pairs.gained:
@@ -41,13 +43,13 @@ def refused_change(old: Outline, new: Outline, *, is_rollback: bool) -> str | No
 def widens_ints(old: Outline, new: Outline) -> bool:
     """Whether an int has become a float."""
     pairs = _Pairs(old, new)
-    return not any(pairs.faults(old.kinds, new.kinds, "")) and pairs.widens_ints
+    return not any(pairs.find_incompatibilities(old.kinds, new.kinds, "")) and pairs.widens_ints
 
 
 def changed_fields(old: Outline, new: Outline) -> tuple[set[str], bool]:
     """The names of the fields that are new or have another type, and whether a field is gone. Both at any depth."""
     pairs = _Pairs(old, new)
-    list(pairs.faults(old.kinds, new.kinds, ""))
+    list(pairs.find_incompatibilities(old.kinds, new.kinds, ""))
     return {attribute for _, attribute in pairs.gained} | pairs.retyped, bool(pairs.lost)
 
 
@@ -63,7 +65,7 @@ class _Pairs:
         self._binary = old.form in BINARY
         self._met: set[tuple[str, str]] = set()
 
-    def faults(self, old: Kinds, new: Kinds, where: str) -> Iterator[str]:
+    def find_incompatibilities(self, old: Kinds, new: Kinds, where: str) -> Iterator[str]:
         for before in old:
             alike = [kind for kind in new if kind.label == before.label or (before.label, kind.label) in _WIDER]
             if not self._binary and not alike and before.label in _ARRAYS:
@@ -75,15 +77,15 @@ class _Pairs:
             for now in [kind for kind in alike if kind.name == before.name] or unknown:
                 if before.label == "class" and (before.name, now.name) not in self._met:
                     self._met.add((before.name, now.name))
-                    yield from self._of_classes(self._old.classes[before.name], self._new.classes[now.name])
+                    yield from self._compare_classes(self._old.classes[before.name], self._new.classes[now.name])
                 if self._binary and before.label == "enum":
                     moved = [name for name, value in before.choices if dict(now.choices).get(name, value) != value]
                     yield from (f"{name} of {where} has another value" for name in moved)
                 sides = before.parts, now.parts
                 for parts in zip(*sides, strict=False) if before.label == now.label else product(*sides):
-                    yield from self.faults(*parts, where)
+                    yield from self.find_incompatibilities(*parts, where)
 
-    def _of_classes(self, old: Class, new: Class) -> Iterator[str]:
+    def _compare_classes(self, old: Class, new: Class) -> Iterator[str]:
         kept = {field.attribute: field for field in new.fields}
         gained = [field for field in new.fields if field.attribute not in (each.attribute for each in old.fields)]
         for before in old.fields:
@@ -99,5 +101,5 @@ class _Pairs:
             where = f"{new.name}.{now.attribute}"
             if self._binary and not {*before.names} & {*now.names}:
                 yield f"{where} was stored as {before.names[0]!r}, and is now read from {now.names[0]!r}"
-            yield from self.faults(before.kinds, now.kinds, where)
+            yield from self.find_incompatibilities(before.kinds, now.kinds, where)
         self.gained += [(new.name, field.attribute) for field in gained]

@@ -12,7 +12,7 @@ class ClockSteps:
         self._offset_s = wall_ms / 1000 - now_s
         self._stepped_s: float | None = None
 
-    def is_in_doubt(self, wall_ms: int, now_s: float) -> bool:
+    def check_for_clock_jump(self, wall_ms: int, now_s: float) -> bool:
         """Takes a reading of both clocks."""
         offset_s = wall_ms / 1000 - now_s
         if abs(offset_s - self._offset_s) >= STEP_MIN_S:

@@ -20,7 +20,7 @@ class Emitted(msgspec.Struct, omit_defaults=True):
     ranges: list[tuple[int, int]] = []
     sealed: list[tuple[int, int]] = []
 
-    def add(self, first_ms: int, last_ms: int) -> None:
+    def add_window(self, first_ms: int, last_ms: int) -> None:
         """Notes an emitted window."""
         if self.ranges and (newest := self.ranges[-1])[0] <= first_ms <= newest[1] + GAP_MIN_MS:
             if last_ms > newest[1]:
@@ -43,7 +43,7 @@ class Emitted(msgspec.Struct, omit_defaults=True):
             ranges[at : at + 2] = [(ranges[at][0], ranges[at + 1][1])]
         self.ranges = ranges
 
-    def is_sealed(self, time_ms: int) -> bool:
+    def may_have_been_emitted(self, time_ms: int) -> bool:
         """Whether a window of this time may have been emitted before stream time was set back."""
         for first, last in reversed(self.sealed):
             if first <= time_ms:

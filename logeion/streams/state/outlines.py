@@ -13,7 +13,7 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 
 import msgspec
 
-from logeion.client.codecs.hints import branches, fields_of, has_model
+from logeion.client.codecs.hints import contains_pydantic_model, field_type_hints, union_members
 
 _ENCODING_NOTES = {"PlainSerializer", "WrapSerializer", "EncodedBytes", "EncodedStr", "Json"}
 _HOOKS = ("__post_init__", "__attrs_post_init__", "model_post_init")
@@ -70,13 +70,13 @@ def outline_of(kind: Any, codec: str) -> Outline:
     """The outline of a type that this codec takes."""
     form = "text" if kind is str else "bytes" if kind is bytes else codec.removesuffix("-schema")
     outliner = _Outliner(form, reads_names=codec == "json")
-    kinds = outliner.kinds(kind, {} if has_model(kind) else None)
+    kinds = outliner.outline_type_hint(kind, {} if contains_pydantic_model(kind) else None)
     return Outline(form, kinds, outliner.classes)
 
 
 def as_json(value: Any) -> str:
     """A default, or the value of a choice."""
-    return msgspec.json.encode(value, enc_hook=_stable).decode()
+    return msgspec.json.encode(value, enc_hook=_stable_repr).decode()
 
 
 class _Declared(NamedTuple):
@@ -95,40 +95,46 @@ class _Outliner:
         self._met: list[tuple[Any, str]] = []
         self._open: list[Any] = []
 
-    def kinds(self, hint: Any, config: dict[str, Any] | None, serializers: Iterable[str] = ()) -> Kinds:
+    def outline_type_hint(self, hint: Any, config: dict[str, Any] | None, serializers: Iterable[str] = ()) -> Kinds:
         notes: list[Any] = []
-        found = [kind for branch in branches(hint, notes) for kind in self._branch(branch, config)]
-        coders = [_coder(note) for note in notes if type(note).__name__ in _ENCODING_NOTES]
-        coder, rules = " ".join([*coders, *serializers]), _digest(notes)
+        found = [kind for branch in union_members(hint, notes) for kind in self._outline_union_branch(branch, config)]
+        coders = [_serializer_name(note) for note in notes if type(note).__name__ in _ENCODING_NOTES]
+        coder, rules = " ".join([*coders, *serializers]), _validators_digest(notes)
         return tuple(
             msgspec.structs.replace(kind, coder=kind.coder + coder, rules=kind.rules + rules) for kind in found
         )
 
-    def _branch(self, hint: Any, config: dict[str, Any] | None) -> Iterator[Kind]:
+    def _outline_union_branch(self, hint: Any, config: dict[str, Any] | None) -> Iterator[Kind]:
         kind, arguments = get_origin(hint) or hint, get_args(hint)
         if kind is Any:
             yield Kind("any")
         elif kind is Literal:
             for of in dict.fromkeys(map(type, arguments)):
                 chosen = [choice for choice in arguments if type(choice) is of]
-                yield Kind("enum" if issubclass(of, enum.Enum) else of.__name__, choices=_choices(chosen))
+                yield Kind(
+                    "enum" if issubclass(of, enum.Enum) else of.__name__, choices=_choice_names_and_values(chosen)
+                )
         elif not isinstance(kind, type):
-            yield Kind(_stable(hint))
+            yield Kind(_stable_repr(hint))
         elif issubclass(kind, enum.Enum):
-            yield Kind("enum", choices=_choices(kind))
+            yield Kind("enum", choices=_choice_names_and_values(kind))
         elif self._form == "protobuf" and hasattr(kind, "DESCRIPTOR"):
-            yield self._message(kind.DESCRIPTOR)
+            yield self._outline_protobuf_message(kind.DESCRIPTOR)
         elif hint in self._open:  # an alias or a RootModel that contains itself
             yield Kind("recursion")
-        elif (fields := _fields(hint)) is not None and not getattr(kind, "__pydantic_root_model__", False):
-            yield self._class(hint, fields, config)
+        elif (fields := _field_type_hints(hint)) is not None and not getattr(kind, "__pydantic_root_model__", False):
+            yield self._outline_class(hint, fields, config)
         else:
             self._open.append(hint)
-            yield from self.kinds(fields["root"], config) if fields else [self._other(kind, arguments, config)]
+            yield from (
+                self.outline_type_hint(fields["root"], config)
+                if fields
+                else [self._outline_other_type(kind, arguments, config)]
+            )
             self._open.pop()
 
-    def _other(self, kind: type, arguments: tuple[Any, ...], config: dict[str, Any] | None) -> Kind:
-        parts = tuple(self.kinds(argument, config) for argument in arguments if argument is not ...)
+    def _outline_other_type(self, kind: type, arguments: tuple[Any, ...], config: dict[str, Any] | None) -> Kind:
+        parts = tuple(self.outline_type_hint(argument, config) for argument in arguments if argument is not ...)
         padded = (*parts, (Kind("any"),), (Kind("any"),))
         if issubclass(kind, abc.Mapping):
             return Kind("dict", parts=padded[:2])
@@ -142,7 +148,7 @@ class _Outliner:
             return Kind("bytes", coder="msgspec" if config is None else config.get("ser_json_bytes", "utf8"))
         return Kind(kind.__name__, parts=parts)
 
-    def _named(self, identity: Any, name: str) -> tuple[str, bool]:
+    def _register_class_name(self, identity: Any, name: str) -> tuple[str, bool]:
         """(the name in ``classes``, whether it is new)."""
         for met, known in self._met:
             if met == identity:
@@ -153,11 +159,11 @@ class _Outliner:
         self.classes[name] = Class(name)
         return name, True
 
-    def _class(self, hint: Any, hints: dict[str, Any], config: dict[str, Any] | None) -> Kind:
+    def _outline_class(self, hint: Any, hints: dict[str, Any], config: dict[str, Any] | None) -> Kind:
         kind = get_origin(hint) or hint
         if config is not None:
             config = getattr(kind, "model_config", getattr(kind, "__pydantic_config__", config))
-        name, is_new = self._named((hint, config), kind.__name__)
+        name, is_new = self._register_class_name((hint, config), kind.__name__)
         if not is_new:
             return Kind("class", name)
         struct = getattr(kind, "__struct_config__", None) if self._form != "avro" else None
@@ -165,27 +171,27 @@ class _Outliner:
         tag = None if struct is None or struct.tag is None else (0 if array else struct.tag_field, struct.tag)
         fields, outer, self._open = [], self._open, []
         for position, (attribute, inner) in enumerate(hints.items(), bool(tag)):
-            names, required, omitted = self._declared(kind, attribute, inner, config)
+            names, required, omitted = self._field_declaration(kind, attribute, inner, config)
             serializers = [
                 each.cls_var_name
-                for each in _decorators(kind, "field_serializers")
+                for each in _pydantic_decorators(kind, "field_serializers")
                 if {attribute, "*"} & {*each.info.fields}
             ]
-            kinds = self.kinds(inner, config, serializers)
+            kinds = self.outline_type_hint(inner, config, serializers)
             fields.append(
                 Field(attribute, (position,) if array else tuple(dict.fromkeys(names)), kinds, required, omitted)
             )
         self._open = outer
-        coder = " ".join(each.cls_var_name for each in _decorators(kind, "model_serializers"))
-        validators = _decorators(kind, "field_validators", "model_validators", "validators", "root_validators")
+        coder = " ".join(each.cls_var_name for each in _pydantic_decorators(kind, "model_serializers"))
+        validators = _pydantic_decorators(kind, "field_validators", "model_validators", "validators", "root_validators")
         rules = [config, bool(struct and struct.forbid_unknown_fields), *(getattr(kind, hook, None) for hook in _HOOKS)]
         rules += [(each.func, each.info) for each in validators]
-        self.classes[name] = Class(kind.__name__, tuple(fields), array, tag, coder, _digest(rules))
+        self.classes[name] = Class(kind.__name__, tuple(fields), array, tag, coder, _validators_digest(rules))
         return Kind("class", name)
 
-    def _declared(self, kind: Any, attribute: str, hint: Any, config: dict[str, Any] | None) -> _Declared:
+    def _field_declaration(self, kind: Any, attribute: str, hint: Any, config: dict[str, Any] | None) -> _Declared:
         notes: list[Any] = []
-        branches(hint, notes)
+        union_members(hint, notes)
         is_avro = self._form == "avro"
         former = [name for note in notes if is_avro for name in (getattr(note, "extra", None) or {}).get("aliases", ())]
         if issubclass(kind, msgspec.Struct):
@@ -199,32 +205,37 @@ class _Outliner:
                 return _Declared([info.serialization_alias or attribute, *former], info.is_required())
             omitted = as_json(info.default) if getattr(info, "exclude_if", None) and not info.default_factory else None
             return _Declared(
-                self._names(_aliases(info.validation_alias), attribute, config), info.is_required(), omitted
+                self._accepted_field_names(_alias_names(info.validation_alias), attribute, config),
+                info.is_required(),
+                omitted,
             )
         aliases = []
         if config is not None and not is_avro:  # a plain class inside a model
-            aliases = [alias for note in notes for alias in _aliases(getattr(note, "validation_alias", None))]
+            aliases = [alias for note in notes for alias in _alias_names(getattr(note, "validation_alias", None))]
             if not aliases and (generator := config.get("alias_generator")):
                 generate = generator if callable(generator) else generator.validation_alias or generator.alias
-                aliases = _aliases(generate and generate(attribute))
-        return _Declared([*self._names(aliases, attribute, config), *former], _is_required(kind, attribute))
+                aliases = _alias_names(generate and generate(attribute))
+        return _Declared(
+            [*self._accepted_field_names(aliases, attribute, config), *former], _is_required(kind, attribute)
+        )
 
-    def _names(self, aliases: list[str], attribute: str, config: dict[str, Any] | None) -> list[str]:
+    def _accepted_field_names(self, aliases: list[str], attribute: str, config: dict[str, Any] | None) -> list[str]:
         by_name = self._reads_names or any(map((config or {}).get, ("validate_by_name", "populate_by_name")))
         return [*aliases, attribute] if by_name or not aliases else aliases
 
-    def _message(self, descriptor: Any) -> Kind:
-        name, is_new = self._named(descriptor, descriptor.name)
+    def _outline_protobuf_message(self, descriptor: Any) -> Kind:
+        name, is_new = self._register_class_name(descriptor, descriptor.name)
         if is_new:
             fields = tuple(
-                Field(field.name, (field.number,), (self._of_message(field),)) for field in descriptor.fields
+                Field(field.name, (field.number,), (self._outline_protobuf_field(field),))
+                for field in descriptor.fields
             )
             self.classes[name] = Class(name, fields)
         return Kind("class", name)
 
-    def _of_message(self, field: Any) -> Kind:
+    def _outline_protobuf_field(self, field: Any) -> Kind:
         if field.message_type:
-            kind = self._message(field.message_type)
+            kind = self._outline_protobuf_message(field.message_type)
         elif field.enum_type:
             kind = Kind("enum", choices=tuple((each.name, str(each.number)) for each in field.enum_type.values))
         else:
@@ -239,10 +250,10 @@ class _Outliner:
         return Kind("list", parts=((kind,),)) if repeated else kind
 
 
-def _fields(hint: Any) -> dict[str, Any] | None:
+def _field_type_hints(hint: Any) -> dict[str, Any] | None:
     if hasattr(hint, "model_rebuild"):
         hint.model_rebuild(raise_errors=False)  # resolves the names of classes that were defined later
-    return fields_of(hint)
+    return field_type_hints(hint)
 
 
 def _is_required(kind: Any, attribute: str) -> bool:
@@ -256,36 +267,36 @@ def _is_required(kind: Any, attribute: str) -> bool:
     return attribute in getattr(kind, "__required_keys__", ())
 
 
-def _aliases(alias: Any) -> list[str]:
+def _alias_names(alias: Any) -> list[str]:
     return [choice for choice in getattr(alias, "choices", [alias]) if isinstance(choice, str)]
 
 
-def _decorators(kind: Any, *sorts: str) -> list[Any]:
+def _pydantic_decorators(kind: Any, *sorts: str) -> list[Any]:
     decorators = getattr(kind, "__pydantic_decorators__", None)
     return [each for sort in sorts for each in getattr(decorators, sort, {}).values()]
 
 
-def _choices(choices: Iterable[Any]) -> tuple[tuple[str, str], ...]:
+def _choice_names_and_values(choices: Iterable[Any]) -> tuple[tuple[str, str], ...]:
     return tuple((getattr(choice, "name", ""), as_json(choice)) for choice in choices)
 
 
-def _coder(note: Any) -> str:
+def _serializer_name(note: Any) -> str:
     by: Any = getattr(note, "func", None) or getattr(note, "encoder", note)
     return getattr(by, "__name__", type(by).__name__)
 
 
-def _digest(rules: list[Any]) -> str:
+def _validators_digest(rules: list[Any]) -> str:
     """A digest that changes without need, as with a new Python, only costs one check of the rows."""
-    return hashlib.sha256(_stable(rules).encode(errors="replace")).hexdigest()[:8] if rules else ""
+    return hashlib.sha256(_stable_repr(rules).encode(errors="replace")).hexdigest()[:8] if rules else ""
 
 
-def _stable(thing: Any) -> str:
+def _stable_repr(thing: Any) -> str:
     """A text that is the same in each process. That of a function has its code."""
     thing = getattr(thing, "func", thing)
     if isinstance(code := getattr(thing, "__code__", thing), CodeType):
-        return _stable([code.co_code, code.co_names, code.co_consts])
+        return _stable_repr([code.co_code, code.co_names, code.co_consts])
     if isinstance(thing, list | tuple):
-        return ",".join(map(_stable, thing))
+        return ",".join(map(_stable_repr, thing))
     if isinstance(thing, set | frozenset):
-        return ",".join(sorted(map(_stable, thing)))
+        return ",".join(sorted(map(_stable_repr, thing)))
     return re.sub(r" at 0x\w+", "", repr(thing))

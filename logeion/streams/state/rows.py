@@ -28,7 +28,9 @@ class Rows:
 
     def get(self, key: bytes) -> Row:
         """The row of this key."""
-        return self.changed.get(key) or self._cached.get(key) or self._cache(key, self._store.get(self._topic, key))
+        return (
+            self.changed.get(key) or self._cached.get(key) or self._add_to_cache(key, self._store.get(self._topic, key))
+        )
 
     def put(self, key: bytes, row: Row) -> Row | None:
         """Changes a row. Returns what ``changed`` had for the key before."""
@@ -45,7 +47,7 @@ class Rows:
         agenda = self._agenda
         while True:
             if self._loaded[0] != NEVER and (not agenda or agenda[0] > self._loaded):
-                self._load()
+                self._load_next_due_page()
             elif not agenda:
                 return NEVER, b""
             elif self.get(agenda[0][1])[1] == agenda[0][0]:
@@ -59,10 +61,10 @@ class Rows:
         stored = (item for item in self._store.items(self._topic) if item[0] not in changed)
         return heapq.merge(stored, sorted((key, value) for key, (value, _) in changed.items() if value is not None))
 
-    def saved(self) -> None:
+    def on_committed(self) -> None:
         """Notes that the store has the changed rows now."""
         for key, row in self.changed.items():
-            self._cache(key, row)
+            self._add_to_cache(key, row)
         self.changed = {}
         if len(self._agenda) > 4 * PAGE_ROWS:
             self._agenda, self._loaded = [], (-1, b"")
@@ -71,7 +73,7 @@ class Rows:
         """Frees the memory of the rows that the store has too."""
         self._cached, self.cached_bytes = {}, 0
 
-    def _cache(self, key: bytes, row: Row) -> Row:
+    def _add_to_cache(self, key: bytes, row: Row) -> Row:
         before = self._cached.get(key)
         self._cached[key] = row
         self.cached_bytes += len(row[0] or b"") + (
@@ -79,8 +81,8 @@ class Rows:
         )
         return row
 
-    def _load(self) -> None:
-        page = self._store.due_after(self._topic, *self._loaded)
+    def _load_next_due_page(self) -> None:
+        page = self._store.rows_due_after(self._topic, *self._loaded)
         for entry in page:
             heapq.heappush(self._agenda, entry)
         self._loaded = page[-1] if len(page) == PAGE_ROWS else (NEVER, b"")

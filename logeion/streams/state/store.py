@@ -55,37 +55,37 @@ class Store:
             self._db = sqlite3.connect(self.path, check_same_thread=False)
             self._db.executescript(";".join([*script, "commit"]))
         except sqlite3.Error as cause:
-            raise self._failure(cause) from cause
+            raise self._handle_sqlite_error(cause) from cause
 
     def get(self, topic: str, key: bytes) -> Row:
         """The row of this key, or ABSENT."""
-        found = self._ask(f'select value, due from "({topic})rows" where key = ?', key)
+        found = self._run_query(f'select value, due from "({topic})rows" where key = ?', key)
         return found[0] if found else ABSENT
 
-    def page(self, topic: str, first: bytes) -> list[tuple[bytes, bytes]]:
+    def read_page(self, topic: str, first: bytes) -> list[tuple[bytes, bytes]]:
         """(key, value) of the next rows from the key ``first`` on."""
-        return self._ask(
+        return self._run_query(
             f'select key, value from "({topic})rows" where key >= ? order by key limit ?', first, PAGE_ROWS
         )
 
     def items(self, topic: str) -> Iterator[tuple[bytes, bytes]]:
         """(key, value) of all rows, in order of the keys."""
-        return paged(self.page, topic)
+        return iter_paged_rows(self.read_page, topic)
 
     def next_key(self, topic: str, key: bytes, end: bytes) -> bytes | None:
         """Of the keys between these two, the nearest to ``key``. ``end`` may be the lower one."""
         query = f'select key from "({topic})rows" where key > ? and key < ? order by key'
-        found = self._ask(f"{query} {'asc' if key < end else 'desc'} limit 1", *sorted((key, end)))
+        found = self._run_query(f"{query} {'asc' if key < end else 'desc'} limit 1", *sorted((key, end)))
         return found[0][0] if found else None
 
-    def due_after(self, topic: str, due_ms: int, key: bytes) -> list[tuple[int, bytes]]:
+    def rows_due_after(self, topic: str, due_ms: int, key: bytes) -> list[tuple[int, bytes]]:
         """(due, key) of the next rows that are ever due, in that order."""
         query = f'select due, key from "({topic})rows" where due is not null and (due, key) > (?, ?)'
-        return self._ask(f"{query} order by due, key limit ?", due_ms, key, PAGE_ROWS)
+        return self._run_query(f"{query} order by due, key limit ?", due_ms, key, PAGE_ROWS)
 
-    def places(self) -> dict[TopicPartition, Place]:
+    def read_partition_positions(self) -> dict[TopicPartition, Place]:
         """The place of each partition that was ever written."""
-        return {TopicPartition(*row[:2]): Place(*row[2:]) for row in self._ask('select * from "(places)"')}
+        return {TopicPartition(*row[:2]): Place(*row[2:]) for row in self._run_query('select * from "(places)"')}
 
     def write(self, rows: Mapping[str, Mapping[bytes, Row]], places: Mapping[TopicPartition, Place]) -> None:
         """Writes all of this, or nothing."""
@@ -101,38 +101,40 @@ class Store:
                     'replace into "(places)" values(?, ?, ?, ?, ?)', [(*tp, *place) for tp, place in places.items()]
                 )
         except sqlite3.Error as cause:
-            raise self._failure(cause) from cause
+            raise self._handle_sqlite_error(cause) from cause
 
-    def empty(self) -> None:
+    def clear(self) -> None:
         """Begins again with a new file."""
-        self._delete()
+        self._delete_files()
         self._open()
 
     def close(self) -> None:
         """Closes the file."""
         self._db.close()
 
-    def _ask(self, query: str, *arguments: object) -> list[Any]:
+    def _run_query(self, query: str, *arguments: object) -> list[Any]:
         try:
             return self._db.execute(query, arguments).fetchall()
         except sqlite3.Error as cause:
-            raise self._failure(cause) from cause
+            raise self._handle_sqlite_error(cause) from cause
 
-    def _delete(self) -> None:
+    def _delete_files(self) -> None:
         self._db.close()
         if isinstance(self.path, Path):
             Path(f"{self.path}-wal").unlink(missing_ok=True)
             self.path.unlink(missing_ok=True)
 
-    def _failure(self, cause: sqlite3.Error) -> StoreError:
+    def _handle_sqlite_error(self, cause: sqlite3.Error) -> StoreError:
         if type(cause) is sqlite3.DatabaseError:  # its subclasses stand for a full disk, a lock and the like
-            self._delete()
+            self._delete_files()
             return DamagedError(f"{self.path} was damaged: {cause}")
         return StoreError(f"{self.path or 'a temporary file'}: {cause}", "check the free space and the folder's owner")
 
 
-def paged(page: Callable[[str, bytes], list[tuple[bytes, bytes]]], topic: str) -> Iterator[tuple[bytes, bytes]]:
-    """All rows that a function like ``Store.page`` gives."""
+def iter_paged_rows(
+    page: Callable[[str, bytes], list[tuple[bytes, bytes]]], topic: str
+) -> Iterator[tuple[bytes, bytes]]:
+    """All rows that a function like ``Store.read_page`` gives."""
     first = b""
     while rows := page(topic, first):
         yield from rows

@@ -76,43 +76,45 @@ class Schemas:
         self._known: dict[str, Any] = {}
         self._decoders: dict[tuple[SchemaCodec, str], Callable[[bytes], Any]] = {}
 
-    def writers(self, name: str) -> Writers:
+    def writer_schemas(self, name: str) -> Writers:
         """Empty for new state, and for that of a release which kept no schemas."""
         return self._get(f"writers/{name}", Writers) or Writers()
 
-    def schema(self, digest: str, kind: type[T]) -> T:
+    def schema_by_digest(self, digest: str, kind: type[T]) -> T:
         """The schema of this digest."""
         if (found := self._get(f"schema/{digest}", kind)) is None:
             raise StreamsError(f"the schema {digest} of stored rows is missing", "it takes Read on <name>-checkpoints")
         return found
 
-    def note(self, name: str, schema: Schema, *, alone: bool) -> None:
+    def record_writer_schema(self, name: str, schema: Schema, *, alone: bool) -> None:
         """Makes this the newest schema, or the only one."""
-        digest, writers = digest_of(schema), self.writers(name)
+        digest, writers = digest_of(schema), self.writer_schemas(name)
         earlier = [] if alone else [other for other in writers.schemas if other != digest]
         self._put(f"schema/{digest}", schema)
         self._put(f"writers/{name}", Writers((*earlier, digest), writers.unmarked))
 
-    def note_first_avro(self, name: str, source: SchemaDefinition) -> None:
+    def record_first_avro_schema(self, name: str, source: SchemaDefinition) -> None:
         """Makes this the schema of unmarked rows, unless they have one."""
-        if not (writers := self.writers(name)).unmarked:
-            self._put(f"writers/{name}", Writers(writers.schemas, self._kept(source)))
+        if not (writers := self.writer_schemas(name)).unmarked:
+            self._put(f"writers/{name}", Writers(writers.schemas, self._store_schema_source(source)))
 
-    def avro_row(self, name: str, payload: bytes, writer: SchemaDefinition) -> bytes:
+    def encode_avro_row(self, name: str, payload: bytes, writer: SchemaDefinition) -> bytes:
         """The row for a payload."""
-        if _digest_of_source(writer) == self.writers(name).unmarked and not payload.startswith(MARK):
+        if _digest_of_source(writer) == self.writer_schemas(name).unmarked and not payload.startswith(MARK):
             return payload
-        return MARK + bytes.fromhex(self._kept(writer)) + payload
+        return MARK + bytes.fromhex(self._store_schema_source(writer)) + payload
 
-    def avro_value(self, name: str, codec: SchemaCodec, row: bytes) -> Any:
+    def decode_avro_row(self, name: str, codec: SchemaCodec, row: bytes) -> Any:
         """The value that a consumer would get. Also raises ValueError."""
         if row.startswith(MARK):
             end = len(MARK) + DIGEST_BYTES
             digest, row = row[len(MARK) : end].hex(), row[end:]
-        elif not (digest := self.writers(name).unmarked):
+        elif not (digest := self.writer_schemas(name).unmarked):
             return codec.decode(row)
         if (decode := self._decoders.get((codec, digest))) is None:
-            decode = self._decoders[codec, digest] = codec.decoder(self.schema(digest, SchemaDefinition))
+            decode = self._decoders[codec, digest] = codec.build_decoder(
+                self.schema_by_digest(digest, SchemaDefinition)
+            )
         return decode(row)
 
     def save(self) -> None:
@@ -121,7 +123,7 @@ class Schemas:
             self.store.write({self._topic: self.changed}, {})
             self.changed = {}
 
-    def _kept(self, source: SchemaDefinition) -> str:
+    def _store_schema_source(self, source: SchemaDefinition) -> str:
         if self._get(key := f"schema/{_digest_of_source(source)}", SchemaDefinition) is None:
             self._put(key, source)
         return _digest_of_source(source)

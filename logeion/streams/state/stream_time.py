@@ -67,7 +67,7 @@ class StreamTime:
         }
         # The inputs of another version of the processor, which may take this task again in a rolling upgrade.
         self._others = {source: upstream for source, upstream in times.upstream.items() if source not in self._upstream}
-        self._limit_ms = self._slowest()
+        self._limit_ms = self._slowest_upstream_ms()
         self._idle_ms = NEVER if idle_s is None else round(idle_s * 1000)
         self._quiet_ms = 0  # for how long fetches have confirmed that there is no record
         self._confirmed_ms: int | None = None
@@ -75,7 +75,7 @@ class StreamTime:
         self._marks_ahead_since_ms = NEVER  # the same for marks
 
     @property
-    def times(self) -> Times:
+    def checkpoint_times(self) -> Times:
         """The state to be kept."""
         upstream = self._others | self._upstream
         return Times(self.now_ms, self._highest_ms, upstream, self._run_on_ms, self._record_ms, self.emitted)
@@ -90,14 +90,14 @@ class StreamTime:
         floor_ms, until_ms = self._ttl_floor
         return max(floor_ms, self.now_ms) if self.now_ms < until_ms else self.now_ms
 
-    def time_to_tell(self, wall_ms: int) -> int:
+    def time_for_downstream(self, wall_ms: int) -> int:
         """The time for other processors: not one that the next record may set back."""
         if self.now_ms <= wall_ms + DOUBT_MS:
             return self.now_ms
         return self._record_ms if self._record_ms <= wall_ms else -1
 
     @property
-    def has_run_on(self) -> bool:
+    def is_advanced_by_idle(self) -> bool:
         """Whether stream time is where it is because of ``idle``, here or upstream."""
         return self.now_ms == self._run_on_ms
 
@@ -107,7 +107,7 @@ class StreamTime:
         return self._quiet_ms > self._idle_ms and self._limit_ms == NEVER
 
     @property
-    def laggard(self) -> str | None:
+    def lagging_upstream_task(self) -> str | None:
         """The upstream task that holds stream time far back, if there is one."""
         for source, times in self._upstream.items():
             if min(times) + FAR_MS < self._highest_ms:
@@ -115,7 +115,7 @@ class StreamTime:
                 return f"task {times.index(min(times))} of processor {processor!r}, which feeds {topic}"
         return None
 
-    def saw(self, event_ms: int, wall_ms: int) -> None:
+    def observe_event_time(self, event_ms: int, wall_ms: int) -> None:
         """Notes the event time of a record. A wrong time moves nothing: the backlog behind it would be late."""
         self._quiet_ms, self._confirmed_ms = 0, None
         if event_ms > wall_ms + AHEAD_MS:
@@ -125,13 +125,13 @@ class StreamTime:
         else:
             self._ahead_since_ms = NEVER
             if self._highest_ms > wall_ms + DOUBT_MS and event_ms >= 0:
-                self._set_back(event_ms, wall_ms)
+                self._rewind(event_ms, wall_ms)
         if event_ms > self._record_ms and wall_ms > self._record_ms:
             self._record_ms = event_ms if event_ms < wall_ms else wall_ms
         if event_ms > self._highest_ms:
-            self._reach(event_ms, wall_ms)
+            self._advance_to(event_ms, wall_ms)
 
-    def _set_back(self, event_ms: int, wall_ms: int) -> None:
+    def _rewind(self, event_ms: int, wall_ms: int) -> None:
         if self._record_ms > wall_ms:
             self._ttl_floor = self._record_ms, wall_ms + FAR_MS
             self._record_ms = min(event_ms, wall_ms)
@@ -141,29 +141,29 @@ class StreamTime:
         for emitted in self.emitted.values():
             emitted.sealed = emitted.ranges.copy()
 
-    def marked(self, topic: str, mark: Mark, wall_ms: int) -> None:
+    def on_upstream_watermark(self, topic: str, mark: Mark, wall_ms: int) -> None:
         """Notes the time of a task that feeds ``topic``."""
         known = self._upstream.get(f"{topic} {mark.processor}", [])
         if not mark.idle and known[mark.task : mark.task + 1] == [NEVER]:
             self._run_on_ms = self.now_ms
-        self._upstream = self._upstream_with(topic, mark)
-        self._limit_ms = self._slowest()
+        self._upstream = self._upstream_times_with(topic, mark)
+        self._limit_ms = self._slowest_upstream_ms()
         is_ahead = mark.time_ms > wall_ms + DOUBT_MS
         self._marks_ahead_since_ms = min(self._marks_ahead_since_ms, wall_ms) if is_ahead else NEVER
-        self._reach(self._trusted_ms(mark, wall_ms), wall_ms)
+        self._advance_to(self._trusted_watermark_ms(mark, wall_ms), wall_ms)
 
-    def _trusted_ms(self, mark: Mark, wall_ms: int) -> int:
+    def _trusted_watermark_ms(self, mark: Mark, wall_ms: int) -> int:
         """The mark's time, or -1 if it is from a wrong clock: it would delay the backlog behind it, or make it late."""
         tolerance_ms = FAR_MS if wall_ms >= self._marks_ahead_since_ms + DOUBT_MS else DOUBT_MS
         return mark.time_ms if mark.time_ms <= wall_ms + tolerance_ms else -1
 
-    def released_by(self, topic: str, mark: Mark, wall_ms: int) -> int:
+    def limit_after_watermark(self, topic: str, mark: Mark, wall_ms: int) -> int:
         """How far the tasks that feed ``topic`` would let stream time go after this mark."""
-        upstream = self._upstream_with(topic, mark)
+        upstream = self._upstream_times_with(topic, mark)
         slowest_ms = min(min(times) for source, times in upstream.items() if source.split()[0] == topic)
-        return min(slowest_ms, max(self._highest_ms, self._trusted_ms(mark, wall_ms)))
+        return min(slowest_ms, max(self._highest_ms, self._trusted_watermark_ms(mark, wall_ms)))
 
-    def _upstream_with(self, topic: str, mark: Mark) -> dict[str, list[int]]:
+    def _upstream_times_with(self, topic: str, mark: Mark) -> dict[str, list[int]]:
         source = f"{topic} {mark.processor}"
         known = self._upstream.get(source, [])
         times = known.copy() if len(known) == mark.tasks else [-1] * mark.tasks
@@ -173,7 +173,7 @@ class StreamTime:
                 times[task] = EMPTY if task in mark.empty else -1
         return self._upstream | {source: times}
 
-    def waited(self, wall_ms: int, *, confirmed: bool) -> bool:
+    def advance_while_idle(self, wall_ms: int, *, confirmed: bool) -> bool:
         """Notes that no record is there. ``confirmed``: the brokers say so too. Returns whether stream time moved."""
         since_ms, self._confirmed_ms = self._confirmed_ms, wall_ms if confirmed else None
         if not confirmed or since_ms is None or wall_ms <= since_ms:
@@ -181,19 +181,19 @@ class StreamTime:
         self._quiet_ms += wall_ms - since_ms
         before_ms = self.now_ms
         if self._quiet_ms > self._idle_ms and self._highest_ms >= 0:
-            self._reach(self._highest_ms + min(wall_ms - since_ms, self._quiet_ms - self._idle_ms), wall_ms)
+            self._advance_to(self._highest_ms + min(wall_ms - since_ms, self._quiet_ms - self._idle_ms), wall_ms)
         elif self._quiet_ms > self._idle_ms and self._ahead_since_ms < NEVER:
-            self._reach(wall_ms, wall_ms)  # no record has given a time from which to run on
+            self._advance_to(wall_ms, wall_ms)  # no record has given a time from which to run on
         if self.now_ms > before_ms:
             self._run_on_ms = self.now_ms
         return self.now_ms > before_ms
 
-    def _reach(self, time_ms: int, wall_ms: int) -> None:
+    def _advance_to(self, time_ms: int, wall_ms: int) -> None:
         # Nearly every record comes here, and min() and max() are slow.
         if (time_ms := time_ms if time_ms < wall_ms else wall_ms) > self._highest_ms:
             self._highest_ms = time_ms
         if (time_ms := self._highest_ms if self._highest_ms < self._limit_ms else self._limit_ms) > self.now_ms:
             self.now_ms = time_ms
 
-    def _slowest(self) -> int:
+    def _slowest_upstream_ms(self) -> int:
         return min((min(times) for times in self._upstream.values()), default=NEVER)

@@ -20,33 +20,37 @@ from ..state.store import Row, Store
 from ..state.stored_schemas import Schemas
 from ..tables import Everywhere
 from .checkpoint import CHECKPOINT_KEY, Checkpoint
-from .input_changes import follow_inputs
+from .input_changes import apply_input_changes
 
 DUE_HEADER = "logeion.due"
 
 
-def start_anew(processor: Processor) -> str:
+def format_state_reset_hint(processor: Processor) -> str:
     """The hint for a processor whose state is of no use any more."""
     topics = [*processor.changelogs, processor.exchange] if processor.routes else processor.changelogs
     return f"give the processor a new name, or delete its topics {', '.join(topics)}; it then begins anew"
 
 
-def checkpoint_of(processor: Processor, store: Store) -> Checkpoint:
+def load_checkpoint(processor: Processor, store: Store) -> Checkpoint:
     """The checkpoint in a restored store. Raises StreamsError if the processor does not fit its state."""
     stored = store.get(processor.checkpoints, CHECKPOINT_KEY)[0]
-    if stored is None and any(store.page(topic, b"") for topic in processor.changelogs):
-        raise StreamsError(f"{processor!r} has state, but {processor.checkpoints} was emptied", start_anew(processor))
+    if stored is None and any(store.read_page(topic, b"") for topic in processor.changelogs):
+        raise StreamsError(
+            f"{processor!r} has state, but {processor.checkpoints} was emptied", format_state_reset_hint(processor)
+        )
     try:
         found = Checkpoint(processor.first_input) if stored is None else msgspec.json.decode(stored, type=Checkpoint)
     except ValueError as cause:
-        raise StreamsError(f"{processor.checkpoints} has no checkpoint: {cause}", start_anew(processor)) from cause
+        raise StreamsError(
+            f"{processor.checkpoints} has no checkpoint: {cause}", format_state_reset_hint(processor)
+        ) from cause
     if found.first_input != processor.first_input:
         # Members that subscribe to different topics would each get all tasks.
         raise StreamsError(
             f"the first input of {processor!r} was {found.first_input}, and is now {processor.first_input}",
-            f"define a handler of {found.first_input} before the others, or {start_anew(processor)}",
+            f"define a handler of {found.first_input} before the others, or {format_state_reset_hint(processor)}",
         )
-    follow_inputs(processor, found, start_anew(processor))
+    apply_input_changes(processor, found, format_state_reset_hint(processor))
     for state in processor.states:
         if (before := found.shapes.setdefault(state.name, state.shape)) != state.shape:
             raise StreamsError(
@@ -56,25 +60,27 @@ def checkpoint_of(processor: Processor, store: Store) -> Checkpoint:
     return found
 
 
-def headers_of(due_ms: int | None) -> Headers:
+def due_time_headers(due_ms: int | None) -> Headers:
     """The headers of a row's record."""
     return () if due_ms is None else ((DUE_HEADER, b"%d" % due_ms),)
 
 
-def rows_of(records: Iterable[RawRecord]) -> dict[bytes, Row]:
+def latest_rows_by_key(records: Iterable[RawRecord]) -> dict[bytes, Row]:
     """The last row of each key in these records of a changelog."""
-    return {raw.key: (raw.value, _due_of(raw) if raw.headers else None) for raw in records if raw.key is not None}
+    return {
+        raw.key: (raw.value, _parse_due_header(raw) if raw.headers else None) for raw in records if raw.key is not None
+    }
 
 
-def _due_of(raw: RawRecord) -> int | None:
+def _parse_due_header(raw: RawRecord) -> int | None:
     due = dict(raw.headers).get(DUE_HEADER)
     return int(due) if due and due.isdigit() and len(due) < 20 else None
 
 
-def looked_up_rows(
+def global_table_rows(
     table: Everywhere[Any, Any], schemas: Schemas, read: Read, where: TopicPartition, records: Iterable[RawRecord]
 ) -> dict[bytes, Row]:
-    """``rows_of`` for the topic of an ``everywhere`` table. Raises SchemaNeededError, StreamsError."""
+    """``latest_rows_by_key`` for the topic of an ``everywhere`` table. Raises SchemaNeededError, StreamsError."""
     rows: dict[bytes, Row] = {}
     for raw in records:
         try:
@@ -84,6 +90,6 @@ def looked_up_rows(
                 continue
             raise StreamsError(said(error), 'mend the type, or give the Topic on_decode_error="skip"') from error
         if (key := table.topic.encode(None, record.key)[1]) is not None:
-            rows[key] = table.row_of(record, raw, schemas), None
+            rows[key] = table.encode_row(record, raw, schemas), None
     schemas.save()
     return rows

@@ -14,7 +14,7 @@ import msgspec
 
 from logeion.client.partitioner import by_murmur2
 from logeion.client.positions import TopicPartition
-from logeion.client.producer.record_bytes import checked_timestamp, size_bound
+from logeion.client.producer.record_bytes import record_size_upper_bound, validate_timestamp
 from logeion.client.topics import Record
 from logeion.wire.records import Record as RawRecord
 
@@ -24,7 +24,7 @@ from ..processor import Processor, ProcessorInput
 from ..routes import DIRECT, Batch, Entry, ExchangeProgress, Reached, Repartitioned
 from ..state.rows import OVERHEAD_BYTES
 from ..state.stream_time import AHEAD_MS, DOUBT_MS, Mark, StreamTime, Times
-from .changelogs import start_anew
+from .changelogs import format_state_reset_hint
 from .checkpoint import Checkpoint
 from .inputs import Fetched, Input
 
@@ -71,7 +71,7 @@ class Receiver(Input):
     arrived_ms: int
 
     def __init__(self, origin: Input, sender: int, topic_id: str, progress: ExchangeProgress) -> None:
-        super().__init__(origin.source, TopicPartition(origin.where.topic, sender), self._read_moved, 0)
+        super().__init__(origin.source, TopicPartition(origin.where.topic, sender), self._decode_repartitioned, 0)
         self.lags, self.fresh = False, True  # the Exchange decides both
         self.calls //= 1 + sender  # many senders must not multiply the sampled calls
         self.arrivals: deque[Arrival] = deque()
@@ -83,20 +83,20 @@ class Receiver(Input):
         self._topic_id = topic_id
 
     @property
-    def taken(self) -> int:
+    def processed_sequence(self) -> int:
         """The sequence number up to which all is processed."""
         return self.records[0].sequence - 1 if self.records else self._received
 
-    def saw_end(self, end: int, at_ms: int) -> None:
+    def on_end_offset(self, end: int, at_ms: int) -> None:
         """Notes the end of the sender's partition."""
         if end > (self.ends[-1][1] if self.ends else self._reached_offset):
             self.ends.append((self.ends.pop()[0] if len(self.ends) == ENDS_MAX else at_ms, end))
 
-    def lacks(self, at_ms: int) -> bool:
+    def awaits_records_as_of(self, at_ms: int) -> bool:
         """Whether records that the sender's partition had at this time are still to come."""
         return bool(self.ends) and self.ends[0][0] <= at_ms and not self.stopped
 
-    def receive(self, batch: Batch, arrival: Arrival) -> None:
+    def receive_batch(self, batch: Batch, arrival: Arrival) -> None:
         """Queues what is new in a batch. After a restart, the first batches may be processed in part or whole."""
         self.last_sequence = batch.sequence
         if batch.sequence > self._received:
@@ -136,7 +136,7 @@ class Receiver(Input):
                 )
         self.turn_ms, self.arrived_ms = moved.turn_ms, self.arrivals[0].at_ms
 
-    def _read_moved(self, where: TopicPartition, raw: Any) -> Record[Any, Any]:
+    def _decode_repartitioned(self, where: TopicPartition, raw: Any) -> Record[Any, Any]:
         record, topic = self._origin.read(where, raw), self.source.topic
         if not isinstance(topic, Repartitioned) or topic.by is None:
             return record
@@ -166,9 +166,9 @@ class Sender:
         self._told_ms = 0
 
     @property
-    def ahead(self) -> int:
+    def bytes_ahead(self) -> int:
         """How many bytes it has sent beyond the turn that its own task has reached."""
-        return self.progress.sequence - self.receivers[self._task].taken
+        return self.progress.sequence - self.receivers[self._task].processed_sequence
 
     def send_next(self) -> None:
         """Sends the first record by all routes, or by none. Raises what codecs and the program's functions raise."""
@@ -179,11 +179,11 @@ class Sender:
             raise record
         targets: list[tuple[int, int, str, bytes | None]]
         if type(record) is Mark:
-            self._upstream.marked(origin.where.topic, record, wall_ms)
+            self._upstream.on_upstream_watermark(origin.where.topic, record, wall_ms)
             targets = [(origin.turn_ms, task, DIRECT, None) for task in range(len(self._entries))]
         else:
-            targets = [self._target(route, record) for route in self._routes]
-        size = OVERHEAD_BYTES + size_bound(raw.key, raw.value, raw.headers)
+            targets = [self._route_record(route, record) for route in self._routes]
+        size = OVERHEAD_BYTES + record_size_upper_bound(raw.key, raw.value, raw.headers)
         size += max([len(route) + len(key or b"") for _, _, route, key in targets])
         if size > ENTRY_BYTES_MAX:
             raise ValueError(f"a repartitioned record has {size} bytes, but may have at most {ENTRY_BYTES_MAX}")
@@ -200,7 +200,7 @@ class Sender:
             progress.sequence += size
             self._entries[task].append((progress.sequence, progress.turn_ms, route, key, *fields))
 
-    def _target(self, route: str, record: Any) -> tuple[int, int, str, bytes | None]:
+    def _route_record(self, route: str, record: Any) -> tuple[int, int, str, bytes | None]:
         """(the time for the turn, the task, the route, the new key)."""
         source = self._routes[route]
         topic, task, key = source.topic, self._task, None
@@ -209,14 +209,14 @@ class Sender:
                 record = msgspec.structs.replace(record, key=topic.by(record))
             if (key := topic.keys.encode(None, record.key)[1]) is not None:
                 task = by_murmur2(key, len(self._entries))
-        time_ms = record.timestamp_ms if source.time is None else checked_timestamp(source.time(record))
+        time_ms = record.timestamp_ms if source.time is None else validate_timestamp(source.time(record))
         return -1 if source.read_ahead else time_ms, task, route, key
 
     def flush(self, *, to_end: bool) -> None:
         """Adds the waiting entries to the outputs. Each task gets a batch, so that it learns how far this one is."""
         stopped = to_end and not self.origin.records and not self.origin.lags
         again = stopped and self._draft.wall_ms >= self._told_ms + STOPPED_AGAIN_MS
-        if self._size or again or self._told != (self.origin.offset, stopped):
+        if self._size or again or self._told != (self.origin.resume_offset, stopped):
             self._send_batches(stopped=stopped)
 
     def _send_batches(self, *, stopped: bool) -> None:
@@ -224,10 +224,10 @@ class Sender:
         progress.sequence += 1
         if self._size:
             progress.routes = set(self._routes)
-        reached = Reached(self._topic_id, self.origin.offset, progress.turn_ms)
+        reached = Reached(self._topic_id, self.origin.resume_offset, progress.turn_ms)
         for task, entries in enumerate(self._entries):
             batch = Batch(*self.origin.where, entries, progress.sequence, reached, stopped)
-            draft.send(self._topic, msgspec.msgpack.encode(batch), None, (), task, draft.wall_ms)
+            draft.add_output(self._topic, msgspec.msgpack.encode(batch), None, (), task, draft.wall_ms)
             entries.clear()
         self._size, self._told, self._told_ms = 0, (reached.offset, stopped), draft.wall_ms
 
@@ -241,7 +241,7 @@ class Exchange(Input):
         self, processor: Processor, fetched: Mapping[str, Input], tasks: int, draft: Draft, checkpoint: Checkpoint
     ) -> None:
         own = fetched[processor.exchange]
-        super().__init__(own.source, own.where, own.read, own.offset)
+        super().__init__(own.source, own.where, own.read, own.resume_offset)
         self.lags = False  # the ends of the origins tell what is still to come
         self.senders: dict[str, Sender] = {}
         self.inputs: list[Input] = []
@@ -260,28 +260,28 @@ class Exchange(Input):
         self._first_end: int | None = None
 
     @property
-    def offset(self) -> int:
+    def resume_offset(self) -> int:
         """That of the first batch that is not wholly processed."""
         return min((each.arrivals[0].offset for each in self.receivers if each.arrivals), default=self._fetched_offset)
 
     @property
-    def hungry(self) -> bool:
+    def needs_records(self) -> bool:
         """Whether more batches are needed."""
         return self.blocked or not any(each.records for each in self.receivers)
 
     @property
-    def turn_ms_reached(self) -> int:
+    def reached_event_time_ms(self) -> int:
         """The event time up to which the task has taken the repartitioned streams."""
         return max((each.reached.turn_ms for each in self.receivers if not each.source.is_table), default=-1)
 
-    def saw_ends(self, ends: Mapping[TopicPartition, int], wall_ms: int) -> None:
+    def on_end_offsets(self, ends: Mapping[TopicPartition, int], wall_ms: int) -> None:
         """Notes the ends of all partitions of the repartitioned inputs."""
         self.ends_ms += max(wall_ms - self._ends_wall_ms, 0)
         self._ends_wall_ms = wall_ms
         for receiver in self.receivers:
-            receiver.saw_end(ends.get(receiver.where, 0), self.ends_ms)
+            receiver.on_end_offset(ends.get(receiver.where, 0), self.ends_ms)
 
-    def arrived(self, fetched: Fetched) -> None:
+    def on_fetched(self, fetched: Fetched) -> None:
         """Hands each batch to its Receiver. Raises StreamsError."""
         if self._first_end is None:
             self._first_end = fetched.offset + fetched.lag
@@ -298,40 +298,46 @@ class Exchange(Input):
                 raise StreamsError(
                     f"{self.where.topic}[{self.where.partition}] offset {raw.offset} does not fit "
                     f"{self._processor!r}: {cause!r}",
-                    f"run the version that has written it, or {start_anew(self._processor)}",
+                    f"run the version that has written it, or {format_state_reset_hint(self._processor)}",
                 ) from cause
             size = len(raw.value or b"") + OVERHEAD_BYTES * (len(batch.entries) + 1)
-            receiver.receive(batch, Arrival(raw.offset, self.ends_ms, size, batch.reached))
+            receiver.receive_batch(batch, Arrival(raw.offset, self.ends_ms, size, batch.reached))
             receiver.stopped = batch.stopped and raw.offset >= self._first_end  # else it is from an earlier run
 
-    def holds_back(self, chosen: Input | None) -> bool:
+    def must_wait_for_older(self, chosen: Input | None) -> bool:
         """Whether an older record may still come, which was in its partition when the head of ``chosen`` arrived."""
         self.blocked = False
         if chosen is None:
             return False
         turn = chosen.turn_ms, self._ranks[chosen]
         for each in self.receivers:
-            if not each.records and each.lacks(chosen.arrived_ms) and (each.reached.turn_ms, self._ranks[each]) < turn:
+            if (
+                not each.records
+                and each.awaits_records_as_of(chosen.arrived_ms)
+                and (each.reached.turn_ms, self._ranks[each]) < turn
+            ):
                 held = sum(arrival.size for receiver in self.receivers for arrival in receiver.arrivals)
                 self.blocked = held < SPARE_BYTES + 2 * AHEAD_BYTES * len(self.receivers)
                 return self.blocked
         return False
 
-    def is_silent(self, wall_ms: int) -> bool:
+    def is_idle(self, wall_ms: int) -> bool:
         """Whether no record for this task is known, though the senders keep up with their partitions."""
         return (
             self.fresh
             and abs(wall_ms - self._ends_wall_ms) < FRESH_MS
-            and not any(each.lacks(self.ends_ms - FRESH_MS) for each in self.receivers)
+            and not any(each.awaits_records_as_of(self.ends_ms - FRESH_MS) for each in self.receivers)
             and sum(len(each.records) for each in self.inputs) == sum(len(each.arrivals) for each in self.receivers)
         )
 
     @property
     def at_end(self) -> bool:
         """Whether the task has processed all that it gets up to the known ends."""
-        return not any(each.records or each.lacks(self.ends_ms) for each in self.receivers)
+        return not any(each.records or each.awaits_records_as_of(self.ends_ms) for each in self.receivers)
 
-    def note_progress(self) -> None:
+    def update_checkpoint(self) -> None:
         """Brings the checkpoint up to date."""
         for sender in self.senders.values():
-            sender.progress.taken = {each.where.partition: (each.taken, each.reached) for each in sender.receivers}
+            sender.progress.taken = {
+                each.where.partition: (each.processed_sequence, each.reached) for each in sender.receivers
+            }

@@ -10,7 +10,7 @@ from ..tables import TableOf
 from .checkpoint import Checkpoint
 
 
-def follow_inputs(processor: Processor, checkpoint: Checkpoint, anew: str) -> None:
+def apply_input_changes(processor: Processor, checkpoint: Checkpoint, anew: str) -> None:
     """Has a new table read its topic from the start. Raises StreamsError for a change that would lose records or state.
 
     Call it before the checkpoint notes the shapes of new state. ``anew`` is the hint for beginning anew.
@@ -27,7 +27,7 @@ def follow_inputs(processor: Processor, checkpoint: Checkpoint, anew: str) -> No
             if not source.is_table:
                 _check_moved_keys(processor, checkpoint, source, routes, anew)
             elif (source.handlers and routes and DIRECT not in routes) or any(
-                _is_new(table, checkpoint) for table in (source, *source.routes.values()) if table.handlers
+                _is_new_table(table, checkpoint) for table in (source, *source.routes.values()) if table.handlers
             ):
                 if routes:
                     raise StreamsError(
@@ -40,7 +40,7 @@ def follow_inputs(processor: Processor, checkpoint: Checkpoint, anew: str) -> No
     checkpoint.horizons = {name: checkpoint.horizons.get(name, 0) for name in histories}
 
 
-def _is_new(source: ProcessorInput, checkpoint: Checkpoint) -> bool:
+def _is_new_table(source: ProcessorInput, checkpoint: Checkpoint) -> bool:
     table = source.states[0]
     if isinstance(table, HistoryOf):
         return table.versions.topic.name not in checkpoint.horizons

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from logeion.client.positions import TopicPartition
-from logeion.client.producer.record_bytes import checked_timestamp
+from logeion.client.producer.record_bytes import validate_timestamp
 from logeion.client.registry.readers import Read, SchemaNeededError
 from logeion.wire.records import Record as RawRecord
 
@@ -55,12 +55,12 @@ class Input:
         self._searched = (-1, NEVER)  # the offset at which the last search for a true time ended, and its result
 
     @property
-    def offset(self) -> int:
+    def resume_offset(self) -> int:
         """Where to go on after a restart."""
         return self.records[0].offset if self.records else self._fetched_offset
 
     @property
-    def hungry(self) -> bool:
+    def needs_records(self) -> bool:
         """Whether more records are needed."""
         return not self.records
 
@@ -69,7 +69,7 @@ class Input:
         """Whether all is processed up to the known end."""
         return not self.records and not self.lags
 
-    def arrived(self, fetched: Fetched) -> None:
+    def on_fetched(self, fetched: Fetched) -> None:
         """Queues fetched records."""
         self.records.extend(fetched.records)
         self._fetched_offset, self.lags, self.fresh = fetched.offset, fetched.lag > 0, fetched.fresh
@@ -82,10 +82,10 @@ class Input:
             if raw.value is None and raw.headers and raw.headers[0][0] == MARK_HEADER:
                 self.head = msgspec.json.decode(raw.headers[0][1] or b"", type=Mark)
                 # Not the mark's own time: the older records of a slower task may stand behind the mark.
-                self.turn_ms = stream_time.released_by(self.where.topic, self.head, wall_ms)
+                self.turn_ms = stream_time.limit_after_watermark(self.where.topic, self.head, wall_ms)
                 return
             self.head = self.read(self.where, raw)
-            self.time_ms = self.turn_ms = raw.timestamp if time is None else checked_timestamp(time(self.head))
+            self.time_ms = self.turn_ms = raw.timestamp if time is None else validate_timestamp(time(self.head))
             if self.source.read_ahead:
                 self.turn_ms = -1
             elif self.time_ms > wall_ms + AHEAD_MS and not self.source.is_table:
@@ -109,13 +109,13 @@ class Input:
                 self._searched = later.offset, NEVER
                 with suppress(Exception):  # a bad record fails in its own turn
                     decoded: Any = self.read(self.where, later)
-                    if (time_ms := checked_timestamp(time(decoded))) <= limit_ms:
+                    if (time_ms := validate_timestamp(time(decoded))) <= limit_ms:
                         self._searched = later.offset, time_ms
                         break
         return self._searched[1] if self.records[0].offset < self._searched[0] else NEVER
 
 
-def oldest(inputs: list[Input], stream_time: StreamTime, wall_ms: int) -> Input | None:
+def input_with_oldest_record(inputs: list[Input], stream_time: StreamTime, wall_ms: int) -> Input | None:
     """The input with the oldest next record; the first of equals. None while an input that lags has no record.
 
     Raises SchemaNeededError.

@@ -20,7 +20,7 @@ from logeion.client.topics import Topic
 
 from ..errors import StreamsError
 from ..processor import Processor
-from ..routes import Repartitioned, placed_keys
+from ..routes import Repartitioned, partitioning_key_encoder
 from ..state.rows import Rows
 from ..tables import TableOf
 
@@ -50,13 +50,13 @@ class Sample:
         self.keys: dict[Hashable, Seen] = {}
         self.rules: list[str] = list(PARTITIONERS)
         self._partitions = partitions
-        self._placed = placed_keys(topic.types[0], topic.types[2]).coders[0]
+        self._placed = partitioning_key_encoder(topic.types[0], topic.types[2]).coders[0]
         # What stands before our own bytes of a key, such as a schema's id. None: the writer spells the key otherwise.
         self._prefixes: set[bytes | None] = set()
 
-    def add(self, identity: Hashable, seen: Seen) -> None:
+    def add_key(self, identity: Hashable, seen: Seen) -> None:
         """Notes a new key."""
-        _keep(self.keys, identity, seen)
+        _bounded_setdefault(self.keys, identity, seen)
         if self.rules and not isinstance(self.topic, Repartitioned):
             self.rules = [
                 name for name in self.rules if PARTITIONERS[name](seen.encoded, self._partitions) == seen.partition
@@ -67,28 +67,32 @@ class Sample:
                     self._prefixes.add(seen.encoded.removesuffix(own) if seen.encoded.endswith(own) else None)
 
     @property
-    def rule(self) -> str | None:
+    def detected_partitioner(self) -> str | None:
         """The partitioner of the input's writers, if that is certain."""
         certain = len(self.keys) * math.log2(self._partitions) >= RULE_BITS
         return self.rules[0] if self.rules and certain and self._prefixes else None
 
     @property
-    def is_in_place(self) -> bool:
+    def is_already_partitioned(self) -> bool:
         """Whether the keys are known to lie where ``repartition`` puts them."""
         if isinstance(self.topic, Repartitioned):
             return True
-        return self.rule is not None and not any(map(self._would_move, self.keys.values()))
+        return self.detected_partitioner is not None and not any(map(self._repartition_would_move, self.keys.values()))
 
-    def would_miss(self, seen: Seen) -> bool:
+    def maps_to_other_partition(self, seen: Seen) -> bool:
         """Whether this input's rule is known, and puts the key into another partition."""
         if isinstance(self.topic, Repartitioned):
-            return self._would_move(seen)
-        if (rule := self.rule) and len(self._prefixes) == 1 and (prefix := next(iter(self._prefixes))) is not None:
+            return self._repartition_would_move(seen)
+        if (
+            (rule := self.detected_partitioner)
+            and len(self._prefixes) == 1
+            and (prefix := next(iter(self._prefixes))) is not None
+        ):
             with contextlib.suppress(TypeError, ValueError):
                 return PARTITIONERS[rule](prefix + self.topic.coders[0](seen.key), self._partitions) != seen.partition
         return False
 
-    def _would_move(self, seen: Seen) -> bool:
+    def _repartition_would_move(self, seen: Seen) -> bool:
         """Whether ``repartition`` puts the key into another partition."""
         with contextlib.suppress(TypeError, ValueError):
             return by_murmur2(self._placed(seen.key), self._partitions) != seen.partition
@@ -103,7 +107,7 @@ class Use(msgspec.Struct):
     others: dict[Hashable, Seen] = {}
     leads: dict[str, int] = {}  # by input, its calls that use the record's key, less those that use only other keys
 
-    def count(self, name: str, *, by_own_key: bool) -> bool:
+    def record_access(self, name: str, *, by_own_key: bool) -> bool:
         """Returns whether ``inputs`` has changed. The majority decides: an order's id may equal its user's."""
         self.leads[name] = lead = self.leads.get(name, 0) + (1 if by_own_key else -1)
         if changed := (lead > 0) != (name in self.inputs):
@@ -127,24 +131,26 @@ class KeyCheck:
         self._error: StreamsError | None = None
         self._has_news = False
 
-    def saw(self, name: str, seen: Seen) -> None:
+    def on_record_key(self, name: str, seen: Seen) -> None:
         """Notes the key of a record of this input."""
         if seen.key is None or len(seen.encoded) > KEY_BYTES_MAX:
             return
-        identity = _identity(seen.key)
+        identity = _hashable_key(seen.key)
         for other, sample in self._samples.items():
             known = sample.keys.get(identity)
             if known is None and other == name:
-                sample.add(identity, seen)
+                sample.add_key(identity, seen)
                 self._has_news = True
             elif known is not None and known.partition != seen.partition and (other, name) not in self._apart:
                 self._apart[other, name] = known, seen
                 self._has_news = True
 
-    def called(self, name: str, record: Seen, used: Iterable[tuple[Any, Any]], rows: Mapping[object, Rows]) -> None:
+    def on_handler_called(
+        self, name: str, record: Seen, used: Iterable[tuple[Any, Any]], rows: Mapping[object, Rows]
+    ) -> None:
         """Notes the (state, key) that a call has used for a record of this input. A timer's record has no key."""
         task = record.partition
-        self.saw(name, record)
+        self.on_record_key(name, record)
         by_own_key: dict[Any, bool] = {}
         for state, key in used:
             try:
@@ -156,10 +162,10 @@ class KeyCheck:
                 continue
             if len(seen.encoded) > KEY_BYTES_MAX:
                 continue
-            identity = _identity(key)
-            known = _keep(use.keys, identity, seen)
+            identity = _hashable_key(key)
+            known = _bounded_setdefault(use.keys, identity, seen)
             if known.encoded != seen.encoded and known.key == key:
-                self._fail(
+                self._record_error(
                     f"{state!r} has the equal keys {known.encoded!r:.80} and {seen.encoded!r:.80} with different bytes",
                     "give each key one form: processor.repartition(topic, by=lambda record: …)",
                 )
@@ -167,35 +173,39 @@ class KeyCheck:
             if key == record.key:
                 by_own_key[state] = True
             elif not isinstance(state, TableOf) and known.partition != task:
-                self._warn(state, f"the tasks {known.partition} and {task} each have their own key {key!r:.80}")
+                self._warn_once(state, f"the tasks {known.partition} and {task} each have their own key {key!r:.80}")
             elif not isinstance(state, TableOf) or rows[state].get(seen.encoded)[0] is None:
-                self._has_news |= _keep(use.others, (identity, task), seen, 4 * FIRST_CALLS) is seen
+                self._has_news |= _bounded_setdefault(use.others, (identity, task), seen, 4 * FIRST_CALLS) is seen
         for state, own in by_own_key.items():
-            self._has_news |= self._uses[state].count(name, by_own_key=own)
+            self._has_news |= self._uses[state].record_access(name, by_own_key=own)
 
-    def judge(self) -> None:
+    def check_copartitioning(self) -> None:
         """Raises StreamsError, from the first finding on. Call it before each commit."""
         if self._has_news:
             self._has_news = False
             for state, use in self._uses.items():
                 # A table_of that nobody reads by the record's key may have a key in several partitions.
                 if len(use.inputs) > 1 or not isinstance(state, TableOf):
-                    self._judge_inputs(state, sorted(use.inputs))
+                    self._check_inputs_copartitioned(state, sorted(use.inputs))
                 for name in use.inputs:
-                    self._judge_other_keys(state, use.others, name)
+                    self._check_foreign_keys(state, use.others, name)
         if self._error is not None:
             raise self._error
 
-    def _judge_inputs(self, state: object, names: list[str]) -> None:
+    def _check_inputs_copartitioned(self, state: object, names: list[str]) -> None:
         for first, second in itertools.product(names, repeat=2):
-            if finding := self._finding(first, second):
-                moved = [name for name in names if (name, name) in self._apart or not self._samples[name].is_in_place]
-                self._fail(
+            if finding := self._find_partition_mismatch(first, second):
+                moved = [
+                    name
+                    for name in names
+                    if (name, name) in self._apart or not self._samples[name].is_already_partitioned
+                ]
+                self._record_error(
                     f"{finding}, so equal keys do not meet in {state!r}",
                     f"read {' and '.join(moved or names)} through processor.repartition(topic)",
                 )
 
-    def _finding(self, first: str, second: str) -> str | None:
+    def _find_partition_mismatch(self, first: str, second: str) -> str | None:
         if apart := self._apart.get((first, second)):
             here, there = apart
             places = f"the key {here.key!r:.80} lies in {first}[{here.partition}] and in {second}[{there.partition}]"
@@ -205,31 +215,37 @@ class KeyCheck:
             return None
         # The samples of large inputs may have no key in common.
         sample, other = self._samples[first], self._samples[second]
-        if sample.rule and other.rule and sample.rule != other.rule:
-            return f"the keys of {first} are placed by {sample.rule}, and those of {second} by {other.rule}"
+        if (
+            sample.detected_partitioner
+            and other.detected_partitioner
+            and sample.detected_partitioner != other.detected_partitioner
+        ):
+            return f"the keys of {first} are placed by {sample.detected_partitioner}, and those of {second} by {other.detected_partitioner}"
         newest = list(itertools.islice(reversed(other.keys.values()), RULE_KEYS))
-        missed = list(filter(sample.would_miss, newest))
+        missed = list(filter(sample.maps_to_other_partition, newest))
         if len(missed) > max(len(newest) // 8, 1):
             key, partition, _ = missed[0]
             return f"the key {key!r:.80} lies in {second}[{partition}], but {first} places its keys by another rule"
         return None
 
-    def _judge_other_keys(self, state: object, others: Mapping[Any, Seen], name: str) -> None:
+    def _check_foreign_keys(self, state: object, others: Mapping[Any, Seen], name: str) -> None:
         sample = self._samples[name]
         for age, ((identity, task), seen) in enumerate(reversed(list(others.items()))):
             known = sample.keys.get(identity)
-            if known.partition == task if known else age >= RULE_KEYS or not sample.would_miss(seen):
+            if known.partition == task if known else age >= RULE_KEYS or not sample.maps_to_other_partition(seen):
                 continue
             finding = f"task {task} asks for the key {seen.key!r:.80}, which belongs to another partition of {name}"
             if known and isinstance(state, TableOf) and (name, name) not in self._apart:
-                self._fail(f"{finding}, so the look-up misses", f"{BY_THAT_KEY}; or use table_of(…, everywhere=True)")
+                self._record_error(
+                    f"{finding}, so the look-up misses", f"{BY_THAT_KEY}; or use table_of(…, everywhere=True)"
+                )
             else:
-                self._warn(state, finding)
+                self._warn_once(state, finding)
 
-    def _fail(self, finding: str, repair: str) -> None:
+    def _record_error(self, finding: str, repair: str) -> None:
         self._error = self._error or StreamsError(f"{self._processor!r}: {finding}", f"{repair}. {UNCHECKED}")
 
-    def _warn(self, state: object, finding: str) -> None:
+    def _warn_once(self, state: object, finding: str) -> None:
         if state not in self._warned:
             self._warned.add(state)
             self.warnings.append(
@@ -238,7 +254,7 @@ class KeyCheck:
             )
 
 
-def _keep(kept: dict[Hashable, T], identity: Hashable, new: T, limit: int = KEYS_MAX) -> T:
+def _bounded_setdefault(kept: dict[Hashable, T], identity: Hashable, new: T, limit: int = KEYS_MAX) -> T:
     """``setdefault``. A full dict drops its newer half, so it has early keys and recent ones."""
     if len(kept) >= limit and identity not in kept:
         for _ in range(limit // 2):
@@ -246,22 +262,22 @@ def _keep(kept: dict[Hashable, T], identity: Hashable, new: T, limit: int = KEYS
     return kept.setdefault(identity, new)
 
 
-def _identity(key: Any) -> Any:
+def _hashable_key(key: Any) -> Any:
     """What is equal for equal keys, and can be hashed."""
     if isinstance(key, str | int | bytes):
         return key
     if isinstance(key, dict):
-        return frozenset((name, _identity(part)) for name, part in key.items())
+        return frozenset((name, _hashable_key(part)) for name, part in key.items())
     if isinstance(key, list | tuple):
-        return tuple(map(_identity, key))
+        return tuple(map(_hashable_key, key))
     if isinstance(key, set):
         return frozenset(key)
     if isinstance(key, msgspec.Struct):
-        return type(key), _identity(msgspec.structs.astuple(key))
+        return type(key), _hashable_key(msgspec.structs.astuple(key))
     if dataclasses.is_dataclass(key):
-        return type(key), _identity([getattr(key, field.name, None) for field in dataclasses.fields(key)])
+        return type(key), _hashable_key([getattr(key, field.name, None) for field in dataclasses.fields(key)])
     if hasattr(key, "model_dump"):
-        return type(key), _identity(dict(key))
+        return type(key), _hashable_key(dict(key))
     try:
         return frozenset([key])
     except TypeError:

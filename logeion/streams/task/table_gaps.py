@@ -32,7 +32,7 @@ class TombstoneWatch:
         self._checked_ms: int | None = None
         self._resumed_ms = -RESUME_MS
 
-    def check_fetch(self, fetched: Fetched, retention: Retention | None, wall_ms: int) -> bool:
+    def detect_missed_tombstone(self, fetched: Fetched, retention: Retention | None, wall_ms: int) -> bool:
         """Returns whether the fetch has passed an offset without a record, where a tombstone may have been."""
         has_gap = fetched.offset - self._offset > len(fetched.records)
         if self._checked_ms is not None and may_lose_tombstones(retention, wall_ms - self._checked_ms):
@@ -43,11 +43,11 @@ class TombstoneWatch:
         self._offset = fetched.offset
         return has_gap and may_lose_tombstones(retention, wall_ms - self.complete_ms)
 
-    def note_end(self, end: int, wall_ms: int) -> None:
+    def on_end_offset(self, end: int, wall_ms: int) -> None:
         """Notes where the partition ends now."""
         self._end = end, wall_ms
 
-    def note_processed(self, offset: int) -> None:
+    def on_processed_up_to(self, offset: int) -> None:
         """Notes that the table has all records before this offset."""
         if self._end is not None and offset >= self._end[0]:
             self.complete_ms, self._end = self._end[1], None

@@ -42,8 +42,8 @@ class World:
         self.follower = MetadataImage()
         self.log: list[MetadataRecord] = []
         self.watchers: list[Callable[[PartitionChanged | None, PartitionChanged], None]] = []
-        self.machine.lead(self.now)
-        self.record(self.machine.found("test"))
+        self.machine.begin_leading(self.now)
+        self.record(self.machine.make_initial_records("test"))
         self.epochs: dict[int, int] = {}
         self.fresh = count(1)
         for node in range(1, nodes + 1):
@@ -65,7 +65,7 @@ class World:
                 self.follower.apply(written)
         self.log += records
         assert self.machine.next_offset == len(self.log)
-        assert self.follower.records() == self.image.records()
+        assert self.follower.snapshot_records() == self.image.snapshot_records()
         check_image(self.image)
         return records
 
@@ -229,7 +229,7 @@ def check_image(image: MetadataImage) -> None:
         assert len(set(members)) == len(members), state
         assert {*members, *state.adding, *state.removing, *state.last_known} <= set(state.replicas), state
         assert state.leader in state.isr if state.leader != -1 else not state.isr, state
-        if not all(map(image.eligible, state.isr)):
+        if not all(map(image.is_eligible, state.isr)):
             assert state.isr == [state.leader], state
             assert state.leader not in image.fenced and state.leader in image.shutting_down, state
         if len(state.isr) >= min(image.min_isr(image.topics[state.topic_id].name), len(state.replicas)):

@@ -97,7 +97,7 @@ class Follower:
         if message.snapshot:
             self.snapshots += 1
             assert message.next_offset >= self.applied, "the past"
-            self.image = self.image.restored(message.records)
+            self.image = self.image.build_from_snapshot(message.records)
         else:
             assert message.offset == self.applied, f"{message.offset} after {self.applied}"
             self.image.apply_all(message.records)
@@ -158,17 +158,17 @@ class Host:
         shell = self.shell
         assert shell is not None
         self.shell = None
-        shell._turn = lambda: None  # type: ignore[method-assign]
+        shell._process_events = lambda: None  # type: ignore[method-assign]
         # A turn that the loop has been given already finds nothing to do.
-        shell._next = lambda: None  # type: ignore[method-assign]
+        shell._next_event = lambda: None  # type: ignore[method-assign]
         assert shell.listener is not None
         # The sockets' names stay, as nobody removes them.
         with mock.patch.object(acceptor, "unbind_path"), mock.patch.object(handover, "unbind_path"):
             shell.listener.close()
         shell.peers.close()
         shell.stopping = True
-        shell.observer.want(False)
-        shell.observer.want = lambda _: None  # type: ignore[method-assign]
+        shell.observer.set_following(False)
+        shell.observer.set_following = lambda _: None  # type: ignore[method-assign]
         shell._alarm.cancel()
         history = shell._history
         assert history is not None
@@ -234,7 +234,7 @@ class Quorum:
 
     def leading(self) -> Host | None:
         """The host that decides, if the others agree."""
-        leaders = [host for host in self.running if host.shell is not None and host.shell.member.decides]
+        leaders = [host for host in self.running if host.shell is not None and host.shell.member.is_active_controller]
         return leaders[0] if len(leaders) == 1 else None
 
     async def leader(self) -> Host:
@@ -255,7 +255,7 @@ async def quorum(
     snapshot_bytes: int = 4_194_304,
 ) -> AsyncIterator[Quorum]:
     """All hosts started; whatever fails in a callback fails the test."""
-    monkeypatch.setattr(lanes, "introduction", _hello.get)
+    monkeypatch.setattr(lanes, "current_actor_hello", _hello.get)
     failures: list[dict[str, Any]] = []
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(lambda _, context: failures.append(context))

@@ -180,7 +180,7 @@ def test_a_disk_that_is_lost_again_is_doubted_again() -> None:
     now += SETTINGS.heartbeat_s
     rafts[1].step(Elapsed(), now)
     rafts[1].step(EntriesAppended(term=1, voter=2, sent=now, match=rafts[1].log.end), now)
-    assert first is not None and leader.quorum_contact(rafts[1], role, now) > first
+    assert first is not None and leader.last_quorum_contact(rafts[1], role, now) > first
     assert progress.sent is not None
     out = rafts[1].step(EntriesAppended(term=1, voter=3, sent=progress.sent, blank=True), now + 0.01)
     assert progress.blank_since == now + 0.01 and progress.match == 0

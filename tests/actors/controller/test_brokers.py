@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.controller.brokers import found_by
+from logeion.actors.controller.brokers import surviving_log_state
 from logeion.actors.controller.machine import ControllerMachine, Settings
 from logeion.actors.controller.topics import Defaults
 from logeion.actors.metadata.image import (
@@ -33,10 +33,10 @@ def test_a_node_begins_fenced_until_it_has_seen_its_own_registration() -> None:
     world = World(0)
     world.register(1)
     epoch = world.epochs[1]
-    assert not world.image.eligible(1)
+    assert not world.image.is_eligible(1)
     assert world.beat(1, applied=epoch).fenced
     assert not world.beat(1, applied=epoch + 1).fenced
-    assert world.image.eligible(1)
+    assert world.image.is_eligible(1)
 
 
 def test_a_heartbeat_that_changes_nothing_leaves_no_record() -> None:
@@ -62,7 +62,7 @@ def test_a_restarted_node_process_keeps_its_epoch_its_leaders_and_its_isr(world:
     world.topic()
     epoch, state = world.epochs[1], world.state()
     world.register(1, incarnation=world.image.brokers[1].incarnation)
-    assert world.epochs[1] == epoch and world.image.eligible(1) and world.state() is state
+    assert world.epochs[1] == epoch and world.image.is_eligible(1) and world.state() is state
 
 
 def test_a_new_incarnation_is_taken_out_of_everything_before_it_is_registered(world: World) -> None:
@@ -153,7 +153,7 @@ def test_a_cluster_killed_as_a_whole_elects_whoever_is_left(world: World) -> Non
 def test_a_silent_node_is_fenced_after_its_session_in_one_go(world: World) -> None:
     world.topic("t", [1, 2, 3], [1, 2, 3], [2, 3, 1])
     world.elapse(0.95, beating=[2, 3])
-    assert world.image.eligible(1)
+    assert world.image.is_eligible(1)
     before = len(world.log)
     world.elapse(0.2, beating=[2, 3])
     assert [type(record) for record in world.log[before:]] == [PartitionChanged] * 3 + [BrokerChanged]
@@ -213,7 +213,7 @@ def test_nobody_answers_for_time_in_which_the_controller_itself_slept() -> None:
 def test_a_new_leading_controller_gives_everybody_a_whole_session() -> None:
     world = World(3)
     successor = ControllerMachine(Defaults(), lambda: "f" * 32, world.follower, Settings(rebalance_s=0))
-    successor.lead(0.0)
+    successor.begin_leading(0.0)
     fenced = [(quarter, statuses(successor.tick(quarter / 4))) for quarter in range(1, 9)]
     assert [quarter for quarter, changed in fenced if changed] == [8], "all three at once are many"
     assert [node for node, _, _ in fenced[-1][1]] == [1, 2, 3]
@@ -222,7 +222,7 @@ def test_a_new_leading_controller_gives_everybody_a_whole_session() -> None:
 def test_the_next_look_is_never_far_and_never_in_the_past() -> None:
     machine = ControllerMachine(Defaults(), lambda: "f" * 32, MetadataImage(), Settings(session_s=4, rebalance_s=0.5))
     assert machine.deadline(7.0) == 8.0
-    machine.lead(7.0)
+    machine.begin_leading(7.0)
     assert machine.deadline(7.0) == 7.5
     machine.tick(7.5)
     assert machine.deadline(7.5) == 8.0
@@ -285,14 +285,14 @@ def test_a_shutdown_that_is_called_off_is_over() -> None:
     world.topic("t", [1, 2])
     world.beat(1, stopping=True)
     assert not world.beat(1).may_stop
-    assert world.image.eligible(1)
+    assert world.image.is_eligible(1)
 
 
 def test_a_registration_ends_the_shutdown_of_its_predecessor() -> None:
     world = World(2)
     world.beat(1, stopping=True)
     world.up(1)
-    assert world.image.eligible(1)
+    assert world.image.is_eligible(1)
 
 
 def test_a_fenced_node_may_stop_at_once(world: World) -> None:
@@ -404,9 +404,9 @@ def test_a_single_node_s_log_of_before_goes_on() -> None:
         partition_record("1" * 32, 0, [1], leader_epoch=4, partition_epoch=4),
     ]
     machine = ControllerMachine(Defaults(), lambda: "f" * 32, MetadataImage())
-    machine.reset(machine.image.restored(old), len(old))
-    assert machine.found("other") == [] and machine.image.metadata_version == 1
-    machine.lead(0.0)
+    machine.reset(machine.image.build_from_snapshot(old), len(old))
+    assert machine.make_initial_records("other") == [] and machine.image.metadata_version == 1
+    machine.begin_leading(0.0)
     request = m.RegisterNode(
         node=1, incarnation="b", directory_id="d", host="h", port=1, boot_id="x", features={"metadata.version": [1, 2]}
     )
@@ -442,9 +442,9 @@ def test_a_node_that_is_unregistered_while_it_runs_registers_again(world: World)
     world.ask(m.UnregisterNode(node=1))
     assert refused(world.ask(m.Heartbeat(node=1, broker_epoch=before, applied=99))) == 77
     world.register(1, incarnation=incarnation, directory=directory)
-    assert world.epochs[1] > before and not world.image.eligible(1)
+    assert world.epochs[1] > before and not world.image.is_eligible(1)
     world.beat(1)
-    assert world.image.eligible(1)
+    assert world.image.is_eligible(1)
 
 
 def test_a_damaged_replica_leaves_isr_and_elr_unless_it_is_the_last_that_can_lead(world: World) -> None:
@@ -465,4 +465,4 @@ def test_a_volume_that_was_mounted_again_may_lack_unsynced_records(
 ) -> None:
     same = {"node": 1, "incarnation": "a", "directory_id": "d", "host": "h", "port": 1, "boot_id": "x"}
     known = BrokerRegistered(**same, broker_epoch=1, mount_id=before)
-    assert found_by(known, m.RegisterNode(**same, mount_id=now, clean=clean)) == found
+    assert surviving_log_state(known, m.RegisterNode(**same, mount_id=now, clean=clean)) == found

@@ -27,7 +27,10 @@ def test_a_topic_without_its_own_value_has_that_of_the_broker_then_of_all_broker
     images = {node: MetadataImage({"retention.ms": "40"}, node) for node in (1, 2)}
 
     def seen(name: str = "t") -> list[str]:
-        return [image.restored(world.image.records()).topic_config(name, "retention.ms") for image in images.values()]
+        return [
+            image.build_from_snapshot(world.image.snapshot_records()).topic_config(name, "retention.ms")
+            for image in images.values()
+        ]
 
     assert seen() == ["40", "40"]
     assert alter(world, "broker", "", ("log.retention.ms", "30")) == 0

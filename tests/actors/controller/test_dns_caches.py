@@ -37,7 +37,7 @@ def world() -> World:
 def test_the_leader_moves_back_after_a_minute(world: World, new_controller: bool) -> None:
     if new_controller:
         world.elapse(20, beating=ALL)
-        world.machine.lead(world.now)
+        world.machine.begin_leading(world.now)
     world.elapse(59, beating=ALL)
     assert world.state().leader == 2
     # Only the Node process restarts, so the address stays.
@@ -56,7 +56,7 @@ def test_the_next_node_that_stops_avoids_the_restarted_one(world: World, pause_s
 def test_among_restarted_nodes_the_earliest_takes_over(world: World) -> None:
     restart(world, 3)
     restart(world, 1)
-    world.machine.lead(world.now)
+    world.machine.begin_leading(world.now)
     restart(world, 2)
     assert world.state().leader == 3
 
@@ -81,5 +81,5 @@ def test_the_restarted_node_leads_if_no_other_can(world: World) -> None:
 def test_only_a_node_with_a_name_waits(fields: dict[str, Any], stale: list[int]) -> None:
     image, caches = MetadataImage(), DnsCaches(60)
     image.apply(broker_record(1, **fields))
-    caches.note_starts([1], 0)
+    caches.record_node_starts([1], 0)
     assert caches.stale_nodes(image, 1) == stale

@@ -258,10 +258,10 @@ def test_the_reported_end_of_a_log_that_is_lost_afterwards_wins_no_unclean_elect
     world.topic("t", [1, 2, 3])
     ends = (LogEnd(1, 0, 0, 100), LogEnd(2, 0, 0, 90))
     waiting = replace(world.state(), leader=-1, isr=[], elr=[1], restarted=(1,), ends=ends)
-    rules = elections.rules_of(world.image, waiting.topic_id)
-    after_loss = elections.change(world.image, waiting, rules, barred=[1], lost=[1])
+    rules = elections.election_rules(world.image, waiting.topic_id)
+    after_loss = elections.change_partition(world.image, waiting, rules, barred=[1], lost=[1])
     assert after_loss.leader == -1
-    assert elections.change(world.image, after_loss, rules, unclean=True).leader == 2
+    assert elections.change_partition(world.image, after_loss, rules, unclean=True).leader == 2
 
 
 def test_an_unclean_election_takes_the_lost_log_if_it_is_the_only_one() -> None:

@@ -17,7 +17,7 @@ NAME = "metadata.version"
 def upgraded() -> World:
     """A cluster of an earlier release whose nodes have all been upgraded."""
     world = World(0).of_first_release()
-    world.record(world.machine._apply([FeatureLevelSet(name=NAME, level=1)]))
+    world.record(world.machine._apply_records([FeatureLevelSet(name=NAME, level=1)]))
     world.up(1)
     world.up(2)
     return world
@@ -103,7 +103,7 @@ def test_all_features_change_or_none(upgraded: World) -> None:
 
 def test_a_snapshot_keeps_the_level(upgraded: World) -> None:
     update(upgraded, (NAME, 2))
-    again = MetadataImage().restored(upgraded.image.records())
+    again = MetadataImage().build_from_snapshot(upgraded.image.snapshot_records())
     assert (again.metadata_version, again.features) == (2, {NAME: 2})
 
 

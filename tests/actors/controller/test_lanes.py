@@ -44,7 +44,7 @@ def on_quorum(**shape: int) -> Callable[[Callable[[Quorum], Awaitable[None]]], C
 @on_quorum(voters=1)
 async def test_one_voter_leads_before_anybody_can_ask(world: Quorum) -> None:
     host = world.hosts[1]
-    assert host.shell is not None and host.shell.member.decides
+    assert host.shell is not None and host.shell.member.is_active_controller
     follower = await host.follow()
     assert await ids(follower) == 0
     assert follower.image.cluster_id == "a-cluster" and follower.leader == 1
@@ -122,7 +122,7 @@ async def test_a_request_under_way_when_the_leader_dies_is_answered(world: Quoru
     follower = await other.follow()
     await ids(follower)
     assert old.shell is not None
-    old.shell._turn = lambda: None  # type: ignore[method-assign]
+    old.shell._process_events = lambda: None  # type: ignore[method-assign]
     asking = asyncio.create_task(ids(follower))
     shell = other.shell
     assert shell is not None
@@ -149,7 +149,7 @@ def test_without_a_majority_everybody_is_refused_in_time(tmp_path: Path, monkeyp
             with pytest.raises(RefusedError) as refused:
                 await asking
             assert refused.value.code == Code.REQUEST_TIMED_OUT, "it may be on the leader's disk"
-            await until(lambda: not shell.member.decides, what="check-quorum")
+            await until(lambda: not shell.member.is_active_controller, what="check-quorum")
             with pytest.raises(RefusedError) as refused:
                 await ids(follower)
             assert refused.value.code == Code.NOT_CONTROLLER
@@ -171,11 +171,11 @@ async def test_an_isolated_leader_steps_down_and_what_it_alone_wrote_is_gone(wor
     await ids(inside)
     old.isolate()
     lost = asyncio.create_task(ids(inside))
-    await until(lambda: [h for h in world.others(old) if h.shell is not None and h.shell.member.decides])
+    await until(lambda: [h for h in world.others(old) if h.shell is not None and h.shell.member.is_active_controller])
     given = [await ids(outside) for _ in range(3)]
     with pytest.raises(LaneError):
         await lost
-    assert old.shell is not None and not old.shell.member.decides
+    assert old.shell is not None and not old.shell.member.is_active_controller
     old.kill()
     await old.start()
     again = await old.follow()
@@ -318,7 +318,7 @@ async def test_a_voter_is_added_and_another_removed(world: Quorum) -> None:
     assert [voter.voter for voter in described.voters] == [1, 2, 3, 4]
     shell = observer.shell
     assert shell is not None
-    await until(lambda: shell.member.votes)
+    await until(lambda: shell.member.is_voter)
     # The leader itself leaves, and what is left is a quorum.
     assert isinstance(await follower.ask(m.ChangeVoters(remove=leader.node)), m.Recorded)
     new = await world.leader()
@@ -330,8 +330,8 @@ async def test_a_voter_is_added_and_another_removed(world: Quorum) -> None:
     for host in (leader, observer):
         host.kill()
         await host.start()
-    assert leader.shell is not None and not leader.shell.member.votes
-    assert observer.shell is not None and observer.shell.member.votes
+    assert leader.shell is not None and not leader.shell.member.is_voter
+    assert observer.shell is not None and observer.shell.member.is_voter
     again = await leader.follow()
     given = await ids(again)
     await until(lambda: again.image.next_producer_id == given + 1000)
@@ -345,7 +345,7 @@ async def test_who_observes_finds_the_voters_of_today_when_none_of_the_configure
         await world.hosts[node].register(follower)
     assert followers[3].image.voters == {}, "those of the configuration need no word"
     assert isinstance(await followers[1].ask(m.ChangeVoters(add=2)), m.Recorded)
-    await until(lambda: second.shell is not None and second.shell.member.votes)
+    await until(lambda: second.shell is not None and second.shell.member.is_voter)
     assert isinstance(await followers[1].ask(m.ChangeVoters(remove=1)), m.Recorded)
     # The next request makes whoever leads by now look.
     await ids_in_the_end(followers[2])
@@ -373,7 +373,7 @@ async def test_a_voter_with_a_new_disk_answers_a_leader_that_it_has_never_heard_
     await change(follower, m.ChangeVoters(remove=first.node))
     while (leader := await world.leader()) is not added:
         assert leader.shell is not None
-        leader.shell._post(Resign())
+        leader.shell._post_event(Resign())
         await asyncio.sleep(0.5)
     # Of the two voters that are left, the one that is configured loses all it had.
     second.kill()
@@ -384,7 +384,7 @@ async def test_a_voter_with_a_new_disk_answers_a_leader_that_it_has_never_heard_
     given = await ids_in_the_end(follower)
     inside = await second.follow()
     await until(lambda: inside.image.next_producer_id >= given + 1000, seconds=30, what="it has the log")
-    assert second.shell is not None and second.shell.member.votes and second.shell.member.leader == 4
+    assert second.shell is not None and second.shell.member.is_voter and second.shell.member.leader == 4
 
 
 @on_quorum()
@@ -437,14 +437,14 @@ def test_what_arrives_together_is_one_round(tmp_path: Path, monkeypatch: pytest.
             shell = leader.shell
             assert shell is not None and shell.storage is not None
             rounds = 0
-            honest = shell.storage.carry_out
+            honest = shell.storage.apply_writes
 
             def counted(writes: object) -> None:
                 nonlocal rounds
                 rounds += 1
                 honest(writes)  # type: ignore[arg-type]
 
-            monkeypatch.setattr(shell.storage, "carry_out", counted)
+            monkeypatch.setattr(shell.storage, "apply_writes", counted)
             got = await asyncio.gather(*(ids(follower) for _ in range(200)))
             assert sorted(got) == [1000 * number for number in range(1, 201)]
             assert rounds <= 10
@@ -484,7 +484,7 @@ def test_a_full_disk_refuses_and_is_used_again_once_there_is_room(
             full = False
             shell = host.shell
             assert shell is not None
-            await until(lambda: shell.member.decides)
+            await until(lambda: shell.member.is_active_controller)
             assert await ids(follower) == 1000, "nothing of what was refused is there"
             await until(lambda: late.image.next_producer_id == follower.image.next_producer_id == 2000)
             assert late.snapshots == follower.snapshots == 0
@@ -495,15 +495,15 @@ def test_a_full_disk_refuses_and_is_used_again_once_there_is_room(
 def ask_during_the_next_write(shell: actor.ControllerShell | None) -> None:
     """One more question arrives while what was asked before is being written: the member has not heard of it."""
     assert shell is not None and shell.storage is not None
-    storage, honest = shell.storage, shell.storage.carry_out
+    storage, honest = shell.storage, shell.storage.apply_writes
 
     def carry_out(writes: Sequence[Write]) -> None:
-        storage.carry_out = honest  # type: ignore[method-assign]
+        storage.apply_writes = honest  # type: ignore[method-assign]
         ((lane, request),) = shell._tickets.values()
         shell.on_message(lane, request + 1, m.AllocateProducerIds(node=1), Frame(memoryview(b""), None))
         honest(writes)
 
-    storage.carry_out = carry_out  # type: ignore[method-assign]
+    storage.apply_writes = carry_out  # type: ignore[method-assign]
 
 
 @on_quorum()
@@ -517,8 +517,8 @@ async def test_a_stale_address_is_dialled_again_and_the_voter_there_does_not_mis
         return [(socket.AF_INET, stale.pop() if stale and (host, port) == moved.address else (host, port))]
 
     with (
-        mock.patch("logeion.actors.lanes.cluster_port.addresses_of", resolve),
-        mock.patch.object(other.shell.probe, "broken") as broken,
+        mock.patch("logeion.actors.lanes.cluster_port.resolve_host", resolve),
+        mock.patch.object(other.shell.probe, "on_lane_broken") as broken,
     ):
         moved.kill()
         await moved.start()

@@ -8,7 +8,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.controller.machine import NODES_AWAITED_S, ControllerMachine, Request
-from logeion.actors.controller.placement import place
+from logeion.actors.controller.placement import place_replicas
 from logeion.actors.controller.topics import Defaults
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged
@@ -22,7 +22,7 @@ class Cluster:
     def __init__(self, nodes: int = 1, defaults: Defaults | None = None) -> None:
         ids = (f"{number:032x}" for number in count(1))
         self.machine = ControllerMachine(defaults or Defaults(), lambda: next(ids), MetadataImage())
-        self.log: list[MetadataRecord] = self.machine.found("test")
+        self.log: list[MetadataRecord] = self.machine.make_initial_records("test")
         self.follower = MetadataImage()
         self.follower.apply_all(self.log)
         for node in range(1, nodes + 1):
@@ -36,7 +36,7 @@ class Cluster:
         decision = self.machine.handle(request, 0.0)
         self.log += decision.records
         self.follower.apply_all(decision.records)
-        assert self.follower.records() == self.image.records()
+        assert self.follower.snapshot_records() == self.image.snapshot_records()
         assert self.machine.next_offset == len(self.log)
         return decision.reply
 
@@ -254,11 +254,11 @@ def test_a_topic_grows_and_never_shrinks(cluster: Cluster) -> None:
 
 
 def test_leaders_go_round_the_brokers_and_followers_are_spread() -> None:
-    placed = place([1, 2, 3], 9, 2, 0)
+    placed = place_replicas([1, 2, 3], 9, 2, 0)
     assert [replicas[0] for replicas in placed] == [1, 2, 3] * 3
     assert all(len(set(replicas)) == 2 for replicas in placed)
     assert {tuple(replicas) for replicas in placed} >= {(1, 2), (1, 3)}
-    assert place([1, 2, 3], 1, 1, 4) == [[2]]
+    assert place_replicas([1, 2, 3], 1, 1, 4) == [[2]]
 
 
 # Configs
@@ -392,7 +392,7 @@ def test_a_replayed_machine_goes_on_where_the_other_ended(cluster: Cluster) -> N
     cluster.change(m.DeleteTopics(names=["gone"]))
     cluster.ask(m.AllocateProducerIds(node=1))
     replayed = ControllerMachine(Defaults(), lambda: "9" * 32, MetadataImage())
-    replayed.reset(replayed.image.restored(cluster.log), len(cluster.log))
-    assert replayed.image.records() == cluster.image.records()
+    replayed.reset(replayed.image.build_from_snapshot(cluster.log), len(cluster.log))
+    assert replayed.image.snapshot_records() == cluster.image.snapshot_records()
     assert replayed.next_offset == cluster.machine.next_offset
-    assert replayed.found("other") == []
+    assert replayed.make_initial_records("other") == []

@@ -51,7 +51,7 @@ class Net:
         self.ids = 0
         self.members = {voter: self.member(voter) for voter in voters}
         for voter, member in self.members.items():
-            member.join(Stored(0, None, Snapshot(0, 0, voters)), RaftSettings(), voter, self.now)
+            member.join_quorum(Stored(0, None, Snapshot(0, 0, voters)), RaftSettings(), voter, self.now)
 
     def member(self, node: int) -> Member:
         self.published[node] = []
@@ -109,7 +109,7 @@ class Net:
 
     def lead(self) -> int:
         self.pass_time(3.0)
-        [leader] = [node for node, member in self.members.items() if member.decides]
+        [leader] = [node for node, member in self.members.items() if member.is_active_controller]
         return leader
 
 
@@ -182,7 +182,7 @@ def test_nothing_is_decided_before_the_terms_first_entry_is_committed(net: Net) 
     [leader] = elected
     [ticket] = net.ask(leader, ids())
     net.pass_time(0.1)
-    assert not net.members[leader].decides and ticket not in net.answers
+    assert not net.members[leader].is_active_controller and ticket not in net.answers
     net.lost = ()
     net.pass_time(1.0)
     assert isinstance(net.answers[ticket], m.ProducerIdsAllocated)
@@ -194,7 +194,7 @@ def test_a_leader_that_is_replaced_says_that_it_does_not_know(net: Net) -> None:
     [ticket] = net.ask(old, ids())
     net.pass_time(3.0)
     assert refused(net.answers[ticket]) == Code.REQUEST_TIMED_OUT
-    assert not net.members[old].decides
+    assert not net.members[old].is_active_controller
     net.cut = set()
     new = net.lead()
     [other] = net.ask(new, ids())
@@ -267,7 +267,7 @@ def test_what_is_too_large_for_an_entry_changes_nothing(net: Net, monkeypatch: p
 def test_what_the_quorum_writes_for_itself_shifts_the_broker_epochs(net: Net) -> None:
     leader = net.lead()
     net.members[4] = net.member(4)
-    net.members[4].join(Stored(0, None, Snapshot(0, 0, ())), RaftSettings(), 4, net.now)
+    net.members[4].join_quorum(Stored(0, None, Snapshot(0, 0, ())), RaftSettings(), 4, net.now)
     [change] = net.ask(leader, m.ChangeVoters(add=4))
     net.pass_time(0.5)
     assert isinstance(net.answers[change], m.Recorded)
@@ -282,7 +282,7 @@ def test_what_the_quorum_writes_for_itself_shifts_the_broker_epochs(net: Net) ->
     [remove] = net.ask(leader, m.ChangeVoters(remove=leader))
     net.pass_time(2.0)
     assert isinstance(net.answers[remove], m.Recorded)
-    assert not member.decides and not member.votes
+    assert not member.is_active_controller and not member.is_voter
 
 
 def test_a_change_of_voters_that_comes_to_nothing_is_said(net: Net) -> None:
@@ -301,7 +301,7 @@ def test_a_voter_that_has_lost_its_disk_is_described_as_blank_until_it_counts(ne
     leader = net.lead()
     emptied = leader % 3 + 1
     net.members[emptied] = net.member(emptied)
-    net.members[emptied].join(Stored(0, None, Snapshot(0, 0, VOTERS), blank=True), RaftSettings(), 4, net.now)
+    net.members[emptied].join_quorum(Stored(0, None, Snapshot(0, 0, VOTERS), blank=True), RaftSettings(), 4, net.now)
     net.now += 0.1
     net.step(leader, Elapsed())
     while net.members[leader].raft.role.progress[emptied].blank_since is None:
@@ -327,7 +327,7 @@ def test_who_leads_is_told_only_under_a_lease(net: Net) -> None:
     assert {voter.voter for voter in answer.voters} == set(VOTERS)
     net.cut = others
     net.pass_time(0.47)
-    if net.members[leader].decides:
+    if net.members[leader].is_active_controller:
         [late] = net.ask(leader, m.DescribeQuorum())
         net.settle()
         assert late not in net.answers
@@ -359,7 +359,7 @@ def test_two_voters_that_ask_for_pre_votes_at_the_same_moment_do_not_split_the_v
         net.now = member.deadline
         net.step(node, Elapsed())
     net.settle()
-    assert net.members[min(net.members)].decides
+    assert net.members[min(net.members)].is_active_controller
 
 
 def test_a_leader_whose_round_trips_outlast_the_lease_refuses_its_reads_in_the_end(net: Net) -> None:
@@ -369,7 +369,7 @@ def test_a_leader_whose_round_trips_outlast_the_lease_refuses_its_reads_in_the_e
     net.pass_time(4.0)
     assert read not in net.answers
     net.pass_time(2.0)
-    assert net.members[leader].decides and refused(net.answers[read]) == Code.NOT_CONTROLLER
+    assert net.members[leader].is_active_controller and refused(net.answers[read]) == Code.NOT_CONTROLLER
 
 
 def test_an_observer_learns_in_order_and_never_goes_back(net: Net) -> None:
@@ -415,53 +415,55 @@ def test_whoever_was_removed_while_it_was_away_learns_of_it_from_a_voter(net: Ne
     assert isinstance(net.answers[change], m.Recorded)
     net.cut = set()
     lonely = net.members[away]
-    net.pass_time(module.lonely_s(RaftSettings()) + 2.0)
-    assert net.members[leader].decides, "nobody is disturbed"
+    net.pass_time(module.leaderless_timeout_s(RaftSettings()) + 2.0)
+    assert net.members[leader].is_active_controller, "nobody is disturbed"
     # No leader speaks to it, so it looks for somebody who knows more.
-    assert lonely.votes and lonely.leader == -1 and lonely.follows
+    assert lonely.is_voter and lonely.leader == -1 and lonely.should_observe
     published = net.published[leader]
     told = m.Committed(
         offset=0, next_offset=net.members[leader].applied, records=published, snapshot=True, leader=leader
     )
     net.step(away, Learned(told))
-    assert not lonely.votes and lonely.leader == leader and lonely.follows
+    assert not lonely.is_voter and lonely.leader == leader and lonely.should_observe
     [ticket] = net.ask(away, ids())
     assert net.relays[-1].to == leader and net.relays[-1].ticket == ticket
     # It is added again like anybody else.
     [back] = net.ask(leader, m.ChangeVoters(add=away))
     net.pass_time(1.0)
     assert isinstance(net.answers[back], m.Recorded)
-    assert lonely.votes and not lonely.follows
+    assert lonely.is_voter and not lonely.should_observe
 
 
 def test_whoever_stands_on_an_addition_that_came_to_nothing_learns_of_it(net: Net) -> None:
     leader = net.lead()
     four = net.members[4] = net.member(4)
     founding = Snapshot(0, 0, ())
-    four.join(Stored(0, None, founding, [Entry(0, 1), Entry(1, 1, voters=(1, 2, 3, 4))]), RaftSettings(), 4, net.now)
-    net.pass_time(module.lonely_s(RaftSettings()) + 2.0)
-    assert four.votes and four.follows
+    four.join_quorum(
+        Stored(0, None, founding, [Entry(0, 1), Entry(1, 1, voters=(1, 2, 3, 4))]), RaftSettings(), 4, net.now
+    )
+    net.pass_time(module.leaderless_timeout_s(RaftSettings()) + 2.0)
+    assert four.is_voter and four.should_observe
     net.ask(leader, ids())
     net.settle()
     applied = net.members[leader].applied
     assert applied > 2
     net.step(4, Learned(m.Committed(offset=0, next_offset=applied, records=[], snapshot=True, leader=leader)))
-    assert not four.votes and four.leader == leader and four.follows
+    assert not four.is_voter and four.leader == leader and four.should_observe
 
 
 def test_a_voter_follows_nobody_while_it_is_led(net: Net) -> None:
     leader = net.lead()
-    net.pass_time(module.lonely_s(RaftSettings()) + 2.0)
-    assert all(member.votes and not member.follows for member in net.members.values())
+    net.pass_time(module.leaderless_timeout_s(RaftSettings()) + 2.0)
+    assert all(member.is_voter and not member.should_observe for member in net.members.values())
     follower = next(voter for voter in VOTERS if voter != leader)
     net.cut = {follower}
     net.pass_time(1.5)
-    assert not net.members[follower].follows, "an election may be all it takes"
-    net.pass_time(module.lonely_s(RaftSettings()))
-    assert net.members[follower].follows
+    assert not net.members[follower].should_observe, "an election may be all it takes"
+    net.pass_time(module.leaderless_timeout_s(RaftSettings()))
+    assert net.members[follower].should_observe
     net.cut = set()
     net.pass_time(2.0)
-    assert not net.members[follower].follows
+    assert not net.members[follower].should_observe
 
 
 def test_a_voter_finds_one_that_was_added_by_its_own_log(net: Net) -> None:
@@ -469,33 +471,33 @@ def test_a_voter_finds_one_that_was_added_by_its_own_log(net: Net) -> None:
     alone = net.member(1)
     seven = registered(7, "host-7")
     entries = [Entry(0, 1), Entry(1, 1, 1, pack_records([seven], 0)), Entry(2, 1, voters=(1, 7))]
-    alone.join(Stored(1, 1, Snapshot(0, 0, (1,)), entries), RaftSettings(), 1, 0.0)
+    alone.join_quorum(Stored(1, 1, Snapshot(0, 0, (1,)), entries), RaftSettings(), 1, 0.0)
     assert alone.applied == 0 and alone.image.brokers == {}
-    assert alone.where(7) == ("host-7", 9645) and alone.where(8) is None
+    assert alone.cluster_address(7) == ("host-7", 9645) and alone.cluster_address(8) is None
     moved = Entry(3, 1, 1, pack_records([registered(7, "elsewhere")], 0))
     append = AppendEntries(term=2, voter=7, sent=0.0, prev_end=3, prev_term=1, entries=[moved])
     alone.step(append, 0.1)
-    assert alone.where(7) == ("elsewhere", 9645)
+    assert alone.cluster_address(7) == ("elsewhere", 9645)
     # What comes after a cut is read anew, and what is committed counts first.
     other = Entry(3, 3, 1, pack_records([registered(8, "host-8")], 0))
     append = AppendEntries(term=3, voter=7, sent=0.0, prev_end=3, prev_term=1, entries=[other], committed=4)
     alone.step(append, 0.2)
     assert alone.applied == 4
-    assert (alone.where(7), alone.where(8)) == (("host-7", 9645), ("host-8", 9645))
+    assert (alone.cluster_address(7), alone.cluster_address(8)) == (("host-7", 9645), ("host-8", 9645))
 
 
 def test_one_that_does_not_know_who_voted_first_makes_no_snapshot(net: Net) -> None:
     joined = net.member(4)
     joined._around = msgspec.structs.replace(joined._around, snapshot_bytes=1)
-    joined.join(Stored(0, None, Snapshot(0, 0, ()), blank=True), RaftSettings(), 4, 0.0)
+    joined.join_quorum(Stored(0, None, Snapshot(0, 0, ()), blank=True), RaftSettings(), 4, 0.0)
     first = [Entry(0, 1), Entry(1, 1, 1, pack_records([record(1)], 0))]
     append = AppendEntries(term=1, voter=1, sent=0.0, prev_end=0, prev_term=0, entries=first, committed=2)
     joined.step(append, 0.1)
-    assert joined.applied == 2 and joined.snapshot() is None
+    assert joined.applied == 2 and joined.make_snapshot_if_due() is None
     then = [Entry(2, 1, voters=(1, 2, 3, 4)), Entry(3, 1, 1, pack_records([record(2)], 0))]
     append = AppendEntries(term=1, voter=1, sent=0.1, prev_end=2, prev_term=1, entries=then, committed=4)
     joined.step(append, 0.2)
-    snapshot = joined.snapshot()
+    snapshot = joined.make_snapshot_if_due()
     assert snapshot is not None and (snapshot.end, snapshot.voters) == (4, (1, 2, 3, 4))
 
 
@@ -519,19 +521,19 @@ def test_nobody_is_told_that_a_change_was_made_already_while_it_can_be_undone(ne
 
 
 def test_whom_to_follow_is_who_votes_then_who_did_then_anybody() -> None:
-    assert voters.to_follow(2, {5: 0, 2: 0}, {1: 0, 2: 0, 5: 0}, {9: 0, 1: 0, 4: 0}) == [5, 1, 4, 9]
+    assert voters.nodes_to_follow(2, {5: 0, 2: 0}, {1: 0, 2: 0, 5: 0}, {9: 0, 1: 0, 4: 0}) == [5, 1, 4, 9]
 
 
 def test_each_attempt_to_follow_asks_all_voters_and_only_a_few_of_many_brokers() -> None:
-    attempts = [voters.to_follow(4, (), (1, 2, 3), range(1, 13), attempt) for attempt in range(3)]
+    attempts = [voters.nodes_to_follow(4, (), (1, 2, 3), range(1, 13), attempt) for attempt in range(3)]
     assert attempts == [[1, 2, 3, 5, 6, 7], [1, 2, 3, 8, 9, 10], [1, 2, 3, 11, 12, 5]]
 
 
 def test_a_small_cluster_makes_a_snapshot_long_before_the_configured_size() -> None:
     joined = Net().member(4)
-    joined.join(Stored(0, None, Snapshot(0, 0, (1, 2, 3, 4))), RaftSettings(), 4, 0.0)
+    joined.join_quorum(Stored(0, None, Snapshot(0, 0, (1, 2, 3, 4))), RaftSettings(), 4, 0.0)
     data = pack_records([record(1)], 0)
     entries = [Entry(offset, 1, 1, data) for offset in range(70_000 // len(data))]
     append = AppendEntries(term=1, voter=1, sent=0.0, prev_end=0, prev_term=0, entries=entries, committed=len(entries))
     joined.step(append, 0.1)
-    assert joined.snapshot() is not None
+    assert joined.make_snapshot_if_due() is not None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from logeion.actors.controller.entries import pack_records, pack_snapshot, read_records, unpack_records
-from logeion.actors.controller.member import snapshot_after
+from logeion.actors.controller.member import snapshot_threshold_bytes
 from logeion.actors.metadata.deleted import DELETED_MAX
 from logeion.actors.metadata.image import ConfigChanged, MetadataImage, TopicCreated, TopicDeleted
 from tests.harness.kept_bytes import kept_bytes
@@ -36,7 +36,7 @@ def test_the_last_deletions_are_remembered_also_through_a_snapshot() -> None:
     image = MetadataImage()
     image.apply_all(TopicDeleted(topic_id=topic_id(number)) for number in range(DELETED_MAX + 2))
     image.apply(TopicCreated(topic_id=topic_id(5), name="back"))
-    for each in (image, image.restored(image.records())):
+    for each in (image, image.build_from_snapshot(image.snapshot_records())):
         assert [*each.deleted] == [topic_id(number) for number in range(2, DELETED_MAX + 2) if number != 5]
         assert [number for number in range(7) if topic_id(number) in each.deleted] == [2, 3, 4, 6]
         assert topic_id(2)[1:] not in each.deleted and each.topic("back")
@@ -46,8 +46,8 @@ def test_queues_with_equal_settings_change_them_separately() -> None:
     image = MetadataImage()
     image.apply_all(setting(group, "earliest") for group in "abcd")
     image.apply_all([setting("a", "latest"), setting("b", None), setting("c", "5", "share.retry.delay.ms")])
-    for each in (image, image.restored(read_records(pack_snapshot(image.records(), 0)))):
-        assert each.configured("group") == ["a", "c", "d"]
+    for each in (image, image.build_from_snapshot(read_records(pack_snapshot(image.snapshot_records(), 0)))):
+        assert each.configured_resource_names("group") == ["a", "c", "d"]
         assert [each.configs_of("group", group) for group in "abcd"] == [
             {RESET: "latest"},
             {},
@@ -57,5 +57,5 @@ def test_queues_with_equal_settings_change_them_separately() -> None:
 
 
 def test_only_partitions_let_the_log_in_memory_outgrow_the_snapshot() -> None:
-    assert snapshot_after(400_000, partitions=100, most=2**22) == 400_000
-    assert snapshot_after(400_000, partitions=3_000, most=2**22) == 3_200_000
+    assert snapshot_threshold_bytes(400_000, partitions=100, most=2**22) == 400_000
+    assert snapshot_threshold_bytes(400_000, partitions=3_000, most=2**22) == 3_200_000

@@ -11,7 +11,7 @@ from logeion.actors import messages as m
 from logeion.actors.controller.entries import pack_snapshot, read_records
 from logeion.actors.controller.features import SAFE_DOWNGRADE, UNSAFE_DOWNGRADE
 from logeion.actors.controller.mirrors import BYTES_MAX, MIRRORS_MAX, REASON_MAX, REASONS_MAX
-from logeion.actors.lanes.traces import summary
+from logeion.actors.lanes.traces import summarize_message
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import MetadataImage, MetadataRecord
 from logeion.actors.metadata.mirrors import MirrorStop
@@ -59,7 +59,7 @@ def stop(world: World, *states: str, reason: str = "why") -> None:
 
 
 def from_snapshot(world: World) -> MetadataImage:
-    return world.image.restored(read_records(pack_snapshot(world.image.records(), 0)))
+    return world.image.build_from_snapshot(read_records(pack_snapshot(world.image.snapshot_records(), 0)))
 
 
 @pytest.fixture
@@ -115,7 +115,7 @@ def test_a_promotion_unmarks_only_its_topics_and_is_final(world: World) -> None:
     assert not refusal(world, promotion({"t": 2})) and not refusal(world, promotion({"t": 2}))
     assert world.image.configs_of("topic", "t").keys() == {SOURCE_ID}
     assert world.image.configs_of("topic", "other") == {MARK: RESTORE}
-    assert b"hidden" not in pack_snapshot(world.image.records(), 0)
+    assert b"hidden" not in pack_snapshot(world.image.snapshot_records(), 0)
     assert all("final" in refusal(world, change) for change in (Pause("east"), Resume("east"), Alter("east")))
 
 
@@ -194,7 +194,7 @@ def test_there_is_no_safe_downgrade_once_a_mirror_was_created() -> None:
 def test_no_repr_or_trace_has_a_secret(world: World) -> None:
     request = apis.MirrorsRequest(command=msgspec.msgpack.encode(create()))
     for holder in (request, m.ChangeMirror(change=create()), world.image.mirrors["east"], SECRETS):
-        assert "hidden" not in f"{holder!r} {holder} {summary(holder)}"
+        assert "hidden" not in f"{holder!r} {holder} {summarize_message(holder)}"
 
 
 def test_the_records_of_data_format_5_stay_readable(world: World) -> None:

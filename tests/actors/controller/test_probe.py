@@ -35,13 +35,13 @@ def test_a_node_whose_port_refuses_is_fenced_well_before_its_session_is_over(
             shell = dead.shell
             assert shell is not None
             answers: list[str] = []
-            honest = shell.probe._ask
+            honest = shell.probe._query_controller_status
 
             async def ask(node: int) -> str:
                 answers.append(await honest(node))
                 return answers[-1]
 
-            monkeypatch.setattr(shell.probe, "_ask", ask)
+            monkeypatch.setattr(shell.probe, "_query_controller_status", ask)
             other.kill()
             await until(lambda: answers)
             assert answers[0] == "ended"
@@ -84,18 +84,18 @@ def test_a_leader_whose_host_says_that_it_has_ended_is_not_waited_for(
             await until(lambda: rejoined.leader == second.node)
             assert third.shell is not None and second.shell is not None and second.shell.listener is not None
             asked: list[str] = []
-            honest = third.shell.probe._ask
+            honest = third.shell.probe._query_controller_status
 
             async def ask(node: int) -> str:
                 asked.append(await honest(node))
                 return asked[-1]
 
-            monkeypatch.setattr(third.shell.probe, "_ask", ask)
+            monkeypatch.setattr(third.shell.probe, "_query_controller_status", ask)
             for lane in list(second.shell.listener.lanes):
                 if lane.peer is not None and lane.peer.kind == "controller":
                     lane.close("cut")
             await until(lambda: not third.shell.probe.tasks and asked)
-            assert set(asked) == {"runs"} and third.shell.member.led_by(second.node) is not None
+            assert set(asked) == {"runs"} and third.shell.member.term_under_leader(second.node) is not None
 
     run(test)
 
@@ -120,7 +120,7 @@ def test_a_probe_asks_again_whatever_a_dying_port_has_said(dying: bool | Excepti
             on_killed=lambda node: verdicts.append("killed"),
             on_gone=lambda node: verdicts.append("gone"),
         )
-        probe.broken(2, by_peer=True)
+        probe.on_lane_broken(2, by_peer=True)
         await asyncio.gather(*probe.tasks)
 
     waiting_clock.run(test())

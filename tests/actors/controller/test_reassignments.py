@@ -7,8 +7,8 @@ from itertools import pairwise
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.controller.placement import place
-from logeion.actors.controller.reassignments import elect
+from logeion.actors.controller.placement import place_replicas
+from logeion.actors.controller.reassignments import elect_leader
 from tests.actors.controller.controller_world import World
 from tests.harness.error_codes import Code
 
@@ -36,8 +36,8 @@ def test_all_targets_are_in_sync_before_the_others_go(world: World) -> None:
     state = world.state()
     assert (state.replicas, state.adding, state.removing) == ([4, 5, 1, 2, 3], [4, 5], [2, 3])
     assert (state.leader, state.leader_epoch, state.isr) == (1, 0, [1, 2, 3])
-    assert [state.partition for state in world.image.reassigning()] == [0]
-    assert world.image.under_replicated() == []
+    assert [state.partition for state in world.image.reassigning_partitions()] == [0]
+    assert world.image.under_replicated_partitions() == []
     world.propose([1, 2, 3, 4])
     assert world.state().removing == [2, 3]
     reply = world.propose([1, 2, 3, 4, 5])
@@ -45,7 +45,7 @@ def test_all_targets_are_in_sync_before_the_others_go(world: World) -> None:
     assert (state.replicas, state.adding, state.removing, state.isr) == ([4, 5, 1], [], [], [4, 5, 1])
     assert (state.leader, state.leader_epoch) == (1, 1), "a replica less is a new epoch"
     assert reply.leader_epoch == 1 and reply.isr == [4, 5, 1]
-    assert world.image.reassigning() == []
+    assert world.image.reassigning_partitions() == []
 
 
 def test_a_leader_that_is_moved_away_is_replaced_at_the_end(world: World) -> None:
@@ -162,14 +162,14 @@ RACKS = {1: "a", 2: "a", 3: "b", 4: "b", 5: "c", 6: "c"}
 
 @pytest.mark.parametrize("factor", [2, 3, 4, 6])
 def test_replicas_are_on_as_many_racks_as_there_are(factor: int) -> None:
-    for replicas in place(list(RACKS), 60, factor, 0, RACKS):
+    for replicas in place_replicas(list(RACKS), 60, factor, 0, RACKS):
         assert len(set(replicas)) == factor
         counts = [sum(RACKS[node] == rack for node in replicas) for rack in "abc"]
         assert max(counts) - min(counts) <= 1
 
 
 def test_leaders_and_replicas_are_spread_over_racks_and_nodes() -> None:
-    placed = place(list(RACKS), 60, 3, 0, RACKS)
+    placed = place_replicas(list(RACKS), 60, 3, 0, RACKS)
     leaders = [replicas[0] for replicas in placed]
     assert {node: leaders.count(node) for node in RACKS} == dict.fromkeys(RACKS, 10)
     assert all(RACKS[leader] != RACKS[following] for leader, following in pairwise(leaders))
@@ -179,11 +179,11 @@ def test_leaders_and_replicas_are_spread_over_racks_and_nodes() -> None:
 
 def test_a_rack_alone_gets_one_replica_of_each_and_no_more_than_it_must() -> None:
     racks = {1: "a", 2: "a", 3: "a", 4: "b"}
-    assert all(4 in replicas for replicas in place(list(racks), 12, 2, 0, racks))
+    assert all(4 in replicas for replicas in place_replicas(list(racks), 12, 2, 0, racks))
 
 
 def test_nodes_without_a_rack_are_spread_as_if_each_had_its_own() -> None:
-    assert place([1, 2, 3], 6, 2, 0) == place([1, 2, 3], 6, 2, 0, {1: None, 2: None, 3: None})
+    assert place_replicas([1, 2, 3], 6, 2, 0) == place_replicas([1, 2, 3], 6, 2, 0, {1: None, 2: None, 3: None})
 
 
 def test_new_topics_are_placed_by_the_racks_of_the_nodes() -> None:
@@ -211,7 +211,7 @@ def test_only_nodes_that_live_get_replicas_unless_the_factor_takes_all() -> None
         assert sorted(world.state(number).replicas) == [1, 3, 4]
         state = world.state(number, "u")
         assert sorted(state.replicas) == [1, 2, 3, 4] and state.replicas[3] == 2 and 2 not in state.isr
-    assert len(world.image.under_replicated()) == 6
+    assert len(world.image.under_replicated_partitions()) == 6
 
 
 def test_a_factor_of_zero_is_ours_to_ask_for() -> None:
@@ -246,7 +246,7 @@ def test_only_an_operator_elects_a_half_filled_new_replica(world: World, ordered
     world.kill(1)
     assert world.shown(topic="u") == (-1, [], [1])
     if ordered:
-        assert elect(world.image, world.state(topic="u"), unclean=True).leader == 2
+        assert elect_leader(world.image, world.state(topic="u"), unclean=True).leader == 2
     else:
         world.up(1)
         assert world.shown(topic="u") == (1, [1], [])

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from logeion.actors.controller.features import needed_by
+from logeion.actors.controller.features import required_feature_records
 from logeion.actors.metadata.features import SETTINGS, SUPPORTED
 from logeion.actors.metadata.image import ConfigChanged, FeatureLevelSet
 from logeion.actors.settings.resources import LOGGER, TABLES, TOPIC
@@ -50,6 +50,6 @@ def test_a_new_row_is_refused_until_all_nodes_support_its_level(monkeypatch: pyt
     changes = [ConfigChanged(resource=TOPIC, name="t", key="new", value="1")]
     for node in (1, 2):
         with pytest.raises(InvalidConfigError, match=f"node {node} runs an older release"):
-            needed_by(image, changes)
+            required_feature_records(image, changes)
         image.brokers[node] = replace(image.brokers[node], features={SETTINGS: [0, level]})
-    assert needed_by(image, changes) == [FeatureLevelSet(name=SETTINGS, level=level)]
+    assert required_feature_records(image, changes) == [FeatureLevelSet(name=SETTINGS, level=level)]

@@ -9,14 +9,16 @@ from logeion.actors.controller import recovery
 from logeion.actors.controller.features import SAFE_DOWNGRADE, UNSAFE_DOWNGRADE, UPGRADE
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import BrokerChanged, MetadataImage
-from logeion.actors.metadata.safety import FLUSH, MIN_ISR, SAFETY_VERSION, UNCLEAN, of_file
+from logeion.actors.metadata.safety import FLUSH, MIN_ISR, SAFETY_VERSION, UNCLEAN, settings_to_report
 from tests.actors.controller.controller_world import World, refused
 
 TWO = {MIN_ISR: "2"}
 
 
 def report(world: World, node: int, file: dict[str, str]) -> m.Message:
-    beat = m.Heartbeat(node=node, broker_epoch=world.epochs[node], applied=len(world.log), safety=of_file(file))
+    beat = m.Heartbeat(
+        node=node, broker_epoch=world.epochs[node], applied=len(world.log), safety=settings_to_report(file)
+    )
     return world.ask(beat)
 
 
@@ -43,9 +45,9 @@ def configure(world: World, broker: str, key: str, value: str) -> None:
 def used(world: World, key: str) -> str:
     """The value of topic t, which is the same for any node and file, from the log and from a snapshot."""
     (value,) = {
-        MetadataImage(file, node).restored(records).topic_config("t", key)
+        MetadataImage(file, node).build_from_snapshot(records).topic_config("t", key)
         for node, file in ((1, {}), (2, {MIN_ISR: "7", FLUSH: "os", UNCLEAN: "true"}))
-        for records in (world.log, world.image.records())
+        for records in (world.log, world.image.snapshot_records())
     }
     return value
 
@@ -95,7 +97,7 @@ def test_the_edited_file_of_a_single_node_counts_but_not_for_the_power_cut_befor
     world.topic("t", [1])
     world.register(1, boot="next")
     report(world, 1, {})
-    assert used(world, FLUSH) == "ack" and "t-0" in world.image.losses
+    assert used(world, FLUSH) == "ack" and "t-0" in world.image.unacknowledged_losses
     report(world, 1, {FLUSH: "os"})
     assert used(world, FLUSH) == "os"
 
@@ -112,7 +114,7 @@ def test_the_level_waits_for_the_files_of_all_nodes_and_then_keeps_older_release
     world = cluster({}, {MIN_ISR: "3"}, old=True)
     # As a Controller of an older release unregisters a node.
     gone = BrokerChanged(node=2, broker_epoch=world.epochs[2], fenced=True, unregistered=True)
-    world.record(world.machine._apply([gone]))
+    world.record(world.machine._apply_records([gone]))
     world.register(3)
     assert "needs the settings of node 3" in level(world, UPGRADE).reason
     report(world, 3, TWO)
@@ -155,7 +157,7 @@ def test_recovery_keeps_the_values_and_the_removal_of_a_lost_node_allows_no_uncl
     world = cluster({UNCLEAN: "true"}, {UNCLEAN: "true"}, {}, voters=3)
     world.topic()
     survivor = recovery.SurvivorReport(node=1, cluster_id="test", generation=0, metadata=(1, 1), copies=[])
-    assert recovery.rewrite(world.image, [survivor]).unclean == ["t"]
+    assert recovery.rewrite_image(world.image, [survivor]).unclean == ["t"]
     world.machine.handle(m.UnregisterNode(node=3), world.now)
     assert world.image.safety[UNCLEAN].value == "true"
-    assert (world.image.min_isr("t"), world.image.unclean_election("t")) == (2, False)
+    assert (world.image.min_isr("t"), world.image.allows_unclean_election("t")) == (2, False)

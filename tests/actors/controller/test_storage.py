@@ -9,20 +9,20 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from logeion.actors.controller.entries import as_batch, pack_records, pack_snapshot, read_records, unpack_records
+from logeion.actors.controller.entries import entry_to_batch, pack_records, pack_snapshot, read_records, unpack_records
 from logeion.actors.controller.raft.effects import AppendLog, SaveSnapshot, SaveVote, TruncateLog, Write
-from logeion.actors.controller.raft.log import continued
+from logeion.actors.controller.raft.log import entries_matching_snapshot
 from logeion.actors.controller.raft.machine import Raft
 from logeion.actors.controller.raft.roles import Leader
 from logeion.actors.controller.raft.state import RaftSettings, Stored
-from logeion.actors.controller.storage import DIRECTORY, TOPIC_ID, VoterStorage, doubt_vote
+from logeion.actors.controller.storage import DIRECTORY, TOPIC_ID, VoterStorage, mark_vote_untrusted
 from logeion.actors.messages.quorum import Elapsed, Entry, Snapshot
 from logeion.actors.metadata.image import ClusterCreated, MetadataRecord, ProducerIdsReserved, TopicCreated
 from logeion.cli.main import cli
 from logeion.errors import StorageError
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
-from logeion.log.disk.store import is_full
+from logeion.log.disk.store import is_disk_full
 from logeion.log.log import Log
 from logeion.wire.batch import read_header
 from logeion.wire.records import Record, build_batch
@@ -54,11 +54,11 @@ def snapshot(end: int, term: int, *records: MetadataRecord) -> Snapshot:
 def test_an_empty_disk_has_the_configured_voters(tmp_path: Path) -> None:
     storage, stored = opened(tmp_path)
     assert stored == Stored(0, None, Snapshot(0, 0, VOTERS), [], blank=True, first_voters=VOTERS)
-    storage.carry_out([SaveVote(1, 2, blank=True)])
+    storage.apply_writes([SaveVote(1, 2, blank=True)])
     storage.close()
     again, stored = opened(tmp_path)
     assert (stored.term, stored.voted_for, stored.blank) == (1, 2, True)
-    again.carry_out([SaveVote(1, 2)])
+    again.apply_writes([SaveVote(1, 2)])
     again.close()
     last, stored = opened(tmp_path)
     assert (stored.term, stored.voted_for, stored.blank) == (1, 2, False)
@@ -81,8 +81,8 @@ def test_entries_terms_counts_voters_and_the_vote_are_found_again(tmp_path: Path
         Entry(5, 5, voters=(1, 2)),
         entry(6, 5, topic(3)),
     ]
-    storage.carry_out([SaveVote(3, 2), AppendLog(entries[:3])])
-    storage.carry_out([SaveVote(5, 1), AppendLog(entries[3:])])
+    storage.apply_writes([SaveVote(3, 2), AppendLog(entries[:3])])
+    storage.apply_writes([SaveVote(5, 1), AppendLog(entries[3:])])
     storage.close()
     again, stored = opened(tmp_path)
     assert (stored.term, stored.voted_for) == (5, 1)
@@ -95,10 +95,10 @@ def test_entries_terms_counts_voters_and_the_vote_are_found_again(tmp_path: Path
 def test_entries_whose_sync_failed_in_a_process_that_died_of_it_are_on_the_device_once_they_count() -> None:
     disk = DyingDisk()
     storage, _ = opened(Path("/data"), disk)
-    storage.carry_out([AppendLog([Entry(0, 1), entry(1, 1, topic(1))])])
+    storage.apply_writes([AppendLog([Entry(0, 1), entry(1, 1, topic(1))])])
     disk.dies_at = disk.steps + 1
     with pytest.raises(Crash):
-        storage.carry_out([AppendLog([entry(2, 1, topic(2))])])
+        storage.apply_writes([AppendLog([entry(2, 1, topic(2))])])
     assert disk.trace[-2:] == [f"{kind} /data/{DIRECTORY}/{0:020d}.log" for kind in ("write", "sync")]
     disk.crash_process()
     found = opened(Path("/data"), disk)[1].entries
@@ -110,10 +110,10 @@ def test_entries_whose_sync_failed_in_a_process_that_died_of_it_are_on_the_devic
 def test_a_voter_whose_log_is_cut_is_blank(tmp_path: Path) -> None:
     """After a crash little is known to be synced: an accepted cut may take what was acknowledged."""
     storage, _ = opened(tmp_path)
-    storage.carry_out([SaveVote(3, 2), AppendLog([Entry(0, 3), entry(1, 3, topic(1))])])
+    storage.apply_writes([SaveVote(3, 2), AppendLog([Entry(0, 3), entry(1, 3, topic(1))])])
     directory = tmp_path / DIRECTORY
     with pytest.raises(StorageError, match="in use"):
-        doubt_vote(directory)
+        mark_vote_untrusted(directory)
     storage.close()
     (directory / "storage-failed").write_bytes(b'{"cause":"EIO","synced_end":1,"boot_id":"x","version":0}')
     with pytest.raises(StorageError, match="accept"):
@@ -137,7 +137,7 @@ def cut(directory: Path, synced_end: int) -> None:
 def test_a_voter_whose_log_is_cut_waits_for_no_founder_that_was_removed(tmp_path: Path) -> None:
     storage, _ = opened(tmp_path)
     entries = [Entry(0, 3), Entry(1, 3, voters=(1, 2)), Entry(2, 3), Entry(3, 3)]
-    storage.carry_out([SaveVote(3, 1), AppendLog(entries)])
+    storage.apply_writes([SaveVote(3, 1), AppendLog(entries)])
     storage.close()
     cut(tmp_path / DIRECTORY, 3)
     storage, stored = opened(tmp_path)
@@ -156,18 +156,18 @@ def test_a_voter_whose_log_is_cut_waits_for_no_founder_that_was_removed(tmp_path
 def test_a_cut_log_remembers_the_voters_that_only_the_cut_part_named(tmp_path: Path) -> None:
     storage, _ = opened(tmp_path)
     added = [Entry(0, 3), Entry(1, 3, voters=(1, 2, 3, 4)), Entry(2, 3, voters=(1, 2, 3, 4, 5))]
-    storage.carry_out([SaveVote(3, 2), AppendLog(added)])
+    storage.apply_writes([SaveVote(3, 2), AppendLog(added)])
     storage.close()
     cut(tmp_path / DIRECTORY, 1)
     again, stored = opened(tmp_path)
     assert stored.entries == added[:1] and stored.blank and stored.cut_voters == (1, 2, 3, 4, 5)
-    again.carry_out([SaveVote(4, None, blank=True)])
+    again.apply_writes([SaveVote(4, None, blank=True)])
     again.close()
     # A second cut forgets nothing of the first.
     cut(tmp_path / DIRECTORY, 0)
     again, stored = opened(tmp_path)
     assert stored.entries == [] and stored.cut_voters == (1, 2, 3, 4, 5)
-    again.carry_out([SaveVote(5, None, blank=False)])
+    again.apply_writes([SaveVote(5, None, blank=False)])
     again.close()
     again, stored = opened(tmp_path)
     assert stored.cut_voters == ()
@@ -177,7 +177,7 @@ def test_a_cut_log_remembers_the_voters_that_only_the_cut_part_named(tmp_path: P
 def test_a_cut_that_left_the_newest_voters_in_the_log_asks_no_others(tmp_path: Path) -> None:
     """The voter that was removed may be gone for good."""
     storage, _ = opened(tmp_path)
-    storage.carry_out([SaveVote(3, 1), AppendLog([Entry(0, 3), Entry(1, 3, voters=(1, 2)), Entry(2, 3)])])
+    storage.apply_writes([SaveVote(3, 1), AppendLog([Entry(0, 3), Entry(1, 3, voters=(1, 2)), Entry(2, 3)])])
     storage.close()
     cut(tmp_path / DIRECTORY, 2)
     again, stored = opened(tmp_path)
@@ -187,13 +187,13 @@ def test_a_cut_that_left_the_newest_voters_in_the_log_asks_no_others(tmp_path: P
 
 
 def test_only_a_voters_directory_has_a_vote_to_doubt(tmp_path: Path) -> None:
-    doubt_vote(tmp_path)
+    mark_vote_untrusted(tmp_path)
     assert not list(tmp_path.iterdir())
 
 
 def test_the_voters_of_a_log_that_is_there_count_not_the_configured_ones(tmp_path: Path) -> None:
     storage, _ = opened(tmp_path)
-    storage.carry_out([SaveVote(1, 1)])
+    storage.apply_writes([SaveVote(1, 1)])
     storage.close()
     again = VoterStorage(tmp_path, now_ms=lambda: NOW)
     assert again.open(1, (1, 7)).snapshot.voters == VOTERS
@@ -202,8 +202,8 @@ def test_the_voters_of_a_log_that_is_there_count_not_the_configured_ones(tmp_pat
 
 def test_a_tail_that_another_leader_replaced_is_gone(tmp_path: Path) -> None:
     storage, _ = opened(tmp_path)
-    storage.carry_out([AppendLog([Entry(0, 1), entry(1, 1, topic(1)), entry(2, 1, topic(2), topic(3))])])
-    storage.carry_out([SaveVote(2, None), TruncateLog(2), AppendLog([Entry(2, 2), entry(3, 2, topic(4))])])
+    storage.apply_writes([AppendLog([Entry(0, 1), entry(1, 1, topic(1)), entry(2, 1, topic(2), topic(3))])])
+    storage.apply_writes([SaveVote(2, None), TruncateLog(2), AppendLog([Entry(2, 2), entry(3, 2, topic(4))])])
     storage.close(clean=False)
     again, stored = opened(tmp_path)
     assert stored.entries == [Entry(0, 1), entry(1, 1, topic(1)), Entry(2, 2), entry(3, 2, topic(4))]
@@ -213,8 +213,8 @@ def test_a_tail_that_another_leader_replaced_is_gone(tmp_path: Path) -> None:
 
 def test_a_vote_for_a_term_that_the_log_has_passed_does_not_count(tmp_path: Path) -> None:
     storage, _ = opened(tmp_path)
-    storage.carry_out([SaveVote(1, 2)])
-    storage.carry_out([AppendLog([Entry(0, 4)])])
+    storage.apply_writes([SaveVote(1, 2)])
+    storage.apply_writes([AppendLog([Entry(0, 4)])])
     storage.close()
     again, stored = opened(tmp_path)
     assert (stored.term, stored.voted_for) == (4, None)
@@ -224,13 +224,13 @@ def test_a_vote_for_a_term_that_the_log_has_passed_does_not_count(tmp_path: Path
 def test_a_snapshot_trims_the_log_and_keeps_its_tail(tmp_path: Path) -> None:
     storage, _ = opened(tmp_path)
     first = [Entry(0, 1), *(entry(at, 1, topic(at)) for at in range(1, 100))]
-    storage.carry_out([SaveVote(1, 1), AppendLog(first)])
-    storage.carry_out([SaveSnapshot(snapshot(100, 1, topic(1)), start=100, reset=False)])
+    storage.apply_writes([SaveVote(1, 1), AppendLog(first)])
+    storage.apply_writes([SaveSnapshot(snapshot(100, 1, topic(1)), start=100, reset=False)])
     second = [entry(at, 1, topic(at)) for at in range(100, 200)]
-    storage.carry_out([AppendLog(second)])
-    storage.carry_out([SaveSnapshot(snapshot(200, 1, topic(2)), start=100, reset=False)])
+    storage.apply_writes([AppendLog(second)])
+    storage.apply_writes([SaveSnapshot(snapshot(200, 1, topic(2)), start=100, reset=False)])
     third = [entry(at, 1, topic(at)) for at in range(200, 210)]
-    storage.carry_out([AppendLog(third)])
+    storage.apply_writes([AppendLog(third)])
     assert len(list((tmp_path / DIRECTORY).glob("*.checkpoint"))) == 1
     assert len(list((tmp_path / DIRECTORY).glob("*.log"))) == 2
     storage.close()
@@ -242,9 +242,9 @@ def test_a_snapshot_trims_the_log_and_keeps_its_tail(tmp_path: Path) -> None:
 
 def test_a_snapshot_of_another_history_replaces_the_log(tmp_path: Path) -> None:
     storage, _ = opened(tmp_path)
-    storage.carry_out([SaveVote(1, 1), AppendLog([Entry(0, 1), entry(1, 1, topic(1))])])
+    storage.apply_writes([SaveVote(1, 1), AppendLog([Entry(0, 1), entry(1, 1, topic(1))])])
     other = snapshot(50, 4, topic(9))
-    storage.carry_out(
+    storage.apply_writes(
         [SaveVote(4, None), SaveSnapshot(other, start=50, reset=True), AppendLog([entry(50, 4, topic(8))])]
     )
     storage.close()
@@ -262,7 +262,7 @@ def test_two_controllers_cannot_have_one_log(tmp_path: Path) -> None:
 
 def test_a_snapshot_that_is_gone_is_missed(tmp_path: Path) -> None:
     storage, _ = opened(tmp_path)
-    storage.carry_out([AppendLog([Entry(0, 1)]), SaveSnapshot(snapshot(1, 1), start=1, reset=False)])
+    storage.apply_writes([AppendLog([Entry(0, 1)]), SaveSnapshot(snapshot(1, 1), start=1, reset=False)])
     storage.close()
     [file] = (tmp_path / DIRECTORY).glob("*.checkpoint")
     file.unlink()
@@ -273,7 +273,7 @@ def test_a_snapshot_that_is_gone_is_missed(tmp_path: Path) -> None:
 @pytest.mark.parametrize("damage", ["flipped", "cut"])
 def test_a_damaged_snapshot_is_named(tmp_path: Path, damage: str) -> None:
     storage, _ = opened(tmp_path)
-    storage.carry_out([AppendLog([Entry(0, 1)]), SaveSnapshot(snapshot(1, 1, topic(1)), start=1, reset=False)])
+    storage.apply_writes([AppendLog([Entry(0, 1)]), SaveSnapshot(snapshot(1, 1, topic(1)), start=1, reset=False)])
     storage.close()
     [file] = (tmp_path / DIRECTORY).glob("*.checkpoint")
     data = bytearray(file.read_bytes())
@@ -288,7 +288,7 @@ def test_a_damaged_snapshot_is_named(tmp_path: Path, damage: str) -> None:
 
 def test_a_damaged_vote_is_not_guessed(tmp_path: Path) -> None:
     storage, _ = opened(tmp_path)
-    storage.carry_out([SaveVote(2, 1)])
+    storage.apply_writes([SaveVote(2, 1)])
     storage.close()
     (tmp_path / DIRECTORY / "quorum-state").write_bytes(b"{")
     with pytest.raises(StorageError, match="quorum-state"):
@@ -297,8 +297,8 @@ def test_a_damaged_vote_is_not_guessed(tmp_path: Path) -> None:
 
 def test_a_torn_last_entry_is_cut_whole(tmp_path: Path) -> None:
     storage, _ = opened(tmp_path)
-    storage.carry_out([AppendLog([Entry(0, 1), entry(1, 1, topic(1))])])
-    storage.log.append_fetched(as_batch(entry(2, 1, topic(2), topic(3))), now_ms=NOW)
+    storage.apply_writes([AppendLog([Entry(0, 1), entry(1, 1, topic(1))])])
+    storage.log.append_fetched(entry_to_batch(entry(2, 1, topic(2), topic(3))), now_ms=NOW)
     storage.close(clean=False)
     [file] = (tmp_path / DIRECTORY).glob("*.log")
     with file.open("r+b") as segment:
@@ -311,11 +311,11 @@ def test_a_torn_last_entry_is_cut_whole(tmp_path: Path) -> None:
 def test_a_sync_that_fails_ends_it() -> None:
     disk = MemoryDisk()
     storage, _ = opened(Path("/data"), disk)
-    storage.carry_out([AppendLog([Entry(0, 1)])])
+    storage.apply_writes([AppendLog([Entry(0, 1)])])
     disk.fail("sync", ".log", errno.EIO)
     with pytest.raises(StorageError) as failed:
-        storage.carry_out([AppendLog([entry(1, 1, topic(1))])])
-    assert not is_full(failed.value)
+        storage.apply_writes([AppendLog([entry(1, 1, topic(1))])])
+    assert not is_disk_full(failed.value)
     disk.crash_process()
     with pytest.raises(StorageError, match="must not be used"):
         opened(Path("/data"), disk)
@@ -324,16 +324,16 @@ def test_a_sync_that_fails_ends_it() -> None:
 def test_a_full_disk_is_told_apart_and_what_was_there_is_still_there() -> None:
     disk = MemoryDisk()
     storage, _ = opened(Path("/data"), disk)
-    storage.carry_out([SaveVote(1, 1), AppendLog([Entry(0, 1)])])
+    storage.apply_writes([SaveVote(1, 1), AppendLog([Entry(0, 1)])])
     disk.capacity = disk.used() + 30
     with pytest.raises(StorageError) as failed:
-        storage.carry_out([AppendLog([entry(1, 1, topic(1))])])
-    assert is_full(failed.value) and storage.log.failed is None
+        storage.apply_writes([AppendLog([entry(1, 1, topic(1))])])
+    assert is_disk_full(failed.value) and storage.log.fatal_error is None
     storage.close(clean=False)
     disk.heal()
     again, stored = opened(Path("/data"), disk)
     assert stored.entries == [Entry(0, 1)] and (stored.term, stored.voted_for) == (1, 1)
-    again.carry_out([AppendLog([entry(1, 1, topic(1))])])
+    again.apply_writes([AppendLog([entry(1, 1, topic(1))])])
 
 
 # What a quorum of one wrote, before there were several voters --------------------------------------------------------
@@ -379,7 +379,7 @@ def test_a_quorum_of_ones_log_goes_on_as_one_voters(tmp_path: Path) -> None:
         topic(3),
     ]
     assert (stored.term, stored.voted_for) == (2, None)
-    storage.carry_out([SaveVote(3, 1), AppendLog([Entry(4, 3)])])
+    storage.apply_writes([SaveVote(3, 1), AppendLog([Entry(4, 3)])])
     storage.close()
     again, stored = opened(tmp_path)
     assert stored.entries[-1] == Entry(4, 3) and stored.snapshot.voters == (1,)
@@ -395,7 +395,7 @@ def test_a_quorum_of_ones_snapshot_is_read_also_if_its_log_was_not_cut(tmp_path:
     storage, stored = opened(tmp_path)
     assert read_records(stored.snapshot.data) == [topic(1), topic(2)]
     assert (stored.snapshot.end, stored.snapshot.term, stored.snapshot.voters) == (2, 4, (1,))
-    assert unpack_records(continued(stored.snapshot, stored.entries)[-1].data) == [topic(3)]
+    assert unpack_records(entries_matching_snapshot(stored.snapshot, stored.entries)[-1].data) == [topic(3)]
     storage.close()
 
 
@@ -436,7 +436,7 @@ def states() -> list[Stored]:
 def run(disk: MemoryDisk, done: list[int]) -> None:
     storage, _ = opened(Path("/data"), disk)
     for number, writes in enumerate(HISTORY, 1):
-        storage.carry_out(writes)
+        storage.apply_writes(writes)
         done[0] = number
 
 
@@ -474,7 +474,7 @@ def test_every_crash_leaves_what_was_carried_out() -> None:
             assert is_between(stored, before, after), (crash_at, content, names, before, stored, after)
             # And it can go on from there.
             end = stored.entries[-1].end if stored.entries else stored.snapshot.end
-            storage.carry_out([SaveVote(stored.term + 1, 1), AppendLog([Entry(end, stored.term + 1)])])
+            storage.apply_writes([SaveVote(stored.term + 1, 1), AppendLog([Entry(end, stored.term + 1)])])
             storage.close()
             again, found = opened(Path("/data"), other)
             assert found.entries[-1] == Entry(end, stored.term + 1)
@@ -484,11 +484,11 @@ def test_every_crash_leaves_what_was_carried_out() -> None:
 def test_a_step_of_appends_costs_one_sync() -> None:
     disk = MemoryDisk()
     storage, _ = opened(Path("/data"), disk)
-    storage.carry_out([SaveVote(1, 1), AppendLog([Entry(0, 1)])])
-    storage.carry_out([])  # syncs the name of the new file synced-end
+    storage.apply_writes([SaveVote(1, 1), AppendLog([Entry(0, 1)])])
+    storage.apply_writes([])  # syncs the name of the new file synced-end
     before = disk.trace.count("sync /data/__cluster_metadata-0/00000000000000000000.log")
     at = len(disk.trace)
-    storage.carry_out([AppendLog([entry(1, 1, ProducerIdsReserved(next_id=1)), entry(2, 1, topic(1))])])
+    storage.apply_writes([AppendLog([entry(1, 1, ProducerIdsReserved(next_id=1)), entry(2, 1, topic(1))])])
     assert [step.split()[0] for step in disk.trace[at:]] == ["write", "sync", "write"]
     assert before > 0
 
@@ -498,8 +498,8 @@ def test_a_lost_volume_costs_only_the_entry_that_was_not_synced(damaged: bool) -
     disk, first = MemoryDisk(), entry(0, 1, topic(1))
     disk.device.is_remote = True
     storage, _ = opened(Path("/data"), disk)
-    storage.carry_out([AppendLog([first])])
-    disk.sync_all("/data")
+    storage.apply_writes([AppendLog([first])])
+    disk.sync_file_system("/data")
     segment = disk.names[f"/data/{DIRECTORY}/{0:020d}.log"]
     segment.write(len(segment.data) - 10 * damaged, bytes(100))
     disk.crash_host("kept", "kept")

@@ -123,7 +123,7 @@ class Storm(RuleBasedStateMachine):
     def catch_up(self, topic: str, number: int) -> None:
         state = self.world.state(number, topic)
         if state.leader != -1:
-            members = [node for node in state.replicas if node == state.leader or self.world.image.eligible(node)]
+            members = [node for node in state.replicas if node == state.leader or self.world.image.is_eligible(node)]
             self.holders[where(state)] |= set(members)
             self.world.propose(members, number, topic)
 
@@ -158,10 +158,13 @@ class Storm(RuleBasedStateMachine):
     def another_controller_leads(self) -> None:
         world = self.world
         machine = ControllerMachine(
-            world.machine.defaults, world.machine.new_id, world.image.restored(world.image.records()), Settings()
+            world.machine.defaults,
+            world.machine.new_id,
+            world.image.build_from_snapshot(world.image.snapshot_records()),
+            Settings(),
         )
         machine.next_offset = world.machine.next_offset
-        machine.lead(world.now)
+        machine.begin_leading(world.now)
         world.machine = machine
 
     @precondition(lambda self: not self.world.image.fenced)

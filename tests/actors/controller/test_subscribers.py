@@ -12,7 +12,7 @@ from logeion.actors.controller import subscribers as module
 from logeion.actors.controller.entries import Commit
 from logeion.actors.controller.subscribers import Subscribers
 from logeion.actors.lanes.lane import Lane
-from logeion.actors.lanes.metadata_lane import records_of
+from logeion.actors.lanes.metadata_lane import iter_commit_records
 from logeion.actors.metadata.image import MetadataImage, ProducerIdsReserved
 
 
@@ -31,7 +31,7 @@ class Follower:
     def tell(self, message: m.Committed) -> None:
         if message.snapshot:
             self.snapshots += 1
-            self.image = self.image.restored(message.records)
+            self.image = self.image.build_from_snapshot(message.records)
         else:
             assert message.offset == self.applied
             assert len(message.records) in (0, message.next_offset - message.offset)
@@ -51,19 +51,19 @@ class Log:
         self.image = MetadataImage()
         self.end = 0
         self.complete = True
-        self.subscribers = Subscribers(self.image.records, lambda: self.end, lambda: self.complete)
+        self.subscribers = Subscribers(self.image.snapshot_records, lambda: self.end, lambda: self.complete)
 
     def commit(self, count: int = 1) -> None:
         records = [ProducerIdsReserved(next_id=self.end + number + 1) for number in range(count)]
         self.image.apply_all(records)
         commit = Commit(self.end, list(records), self.end + count)
         self.end += count
-        self.subscribers.committed(commit)
+        self.subscribers.publish_commit(commit)
 
     def own(self) -> None:
         """What the quorum writes for itself takes an offset and has no record."""
         self.end += 1
-        self.subscribers.committed(Commit(self.end - 1, [], self.end))
+        self.subscribers.publish_commit(Commit(self.end - 1, [], self.end))
 
     def follow(self, follower: Follower) -> bool:
         return self.subscribers.subscribe(cast(Lane, follower), 1, follower.applied)
@@ -87,7 +87,7 @@ def test_only_a_subscriber_that_asks_for_it_gets_large_commits_packed() -> None:
     log.subscribers.subscribe(packing, 1, 0, packed=True)
     log.commit(1_200)
     [message] = packing.tell.call_args.args
-    assert message.packed and [record.next_id for record in records_of(message)] == [*range(1, 1_201)]
+    assert message.packed and [record.next_id for record in iter_commit_records(message)] == [*range(1, 1_201)]
     assert plain.image.next_producer_id == 1_200
 
 
@@ -110,7 +110,7 @@ def test_whoever_has_heard_of_more_than_there_is_is_sent_nothing_that_leads_back
     log.complete = complete
     log.commit()
     assert not log.follow(follower)
-    log.subscribers.explain(cast(Lane, follower))
+    log.subscribers.log_wait_reason(cast(Lane, follower))
     assert (follower.snapshots, follower.applied) == (0, 50)
     assert "up to offset 50" in caplog.text
 
@@ -119,7 +119,7 @@ def test_after_a_start_from_a_snapshot_older_offsets_are_not_pretended_to_be_the
     log, follower = Log(), Follower(applied=3)
     log.image.apply(ProducerIdsReserved(next_id=9))
     log.end = 7
-    log.subscribers.committed(Commit(0, log.image.records(), 7, snapshot=True))
+    log.subscribers.publish_commit(Commit(0, log.image.snapshot_records(), 7, snapshot=True))
     log.follow(follower)
     assert (follower.snapshots, follower.applied) == (1, 7)
 
@@ -129,7 +129,7 @@ def test_a_follower_that_does_not_read_is_let_go_and_one_that_left_hears_nothing
     log.follow(stuck)
     log.follow(gone)
     stuck.congested = True
-    log.subscribers.gone(cast(Lane, gone))
+    log.subscribers.unsubscribe(cast(Lane, gone))
     log.commit()
     assert stuck.closed and stuck.applied == gone.applied == 0
 
@@ -174,11 +174,11 @@ def test_nobody_is_sent_an_image_that_is_ahead_of_the_offset_it_is_said_to_be_of
     ahead = [ProducerIdsReserved(next_id=4), ProducerIdsReserved(next_id=5)]
     log.image.apply_all(ahead)
     log.end += 2
-    log.subscribers.leads(2)
+    log.subscribers.announce_leader(2)
     assert follower.applied == 0
-    log.subscribers.committed(Commit(3, ahead[:1], 4))
+    log.subscribers.publish_commit(Commit(3, ahead[:1], 4))
     assert follower.applied == 0
-    log.subscribers.committed(Commit(4, ahead[1:], 5))
+    log.subscribers.publish_commit(Commit(4, ahead[1:], 5))
     assert (follower.applied, follower.image.next_producer_id, follower.leader) == (5, 5, 2)
 
 
@@ -186,8 +186,8 @@ def test_a_controller_that_knows_nothing_yet_answers_nobody_who_knows_something(
     log, follower = Log(), Follower(applied=30)
     log.complete = False
     assert not log.follow(follower)
-    log.subscribers.leads(-1)
-    log.subscribers.explain(cast(Lane, follower))
+    log.subscribers.announce_leader(-1)
+    log.subscribers.log_wait_reason(cast(Lane, follower))
     assert (follower.applied, follower.snapshots) == (30, 0)
     log.commit(30)
     assert (follower.applied, follower.snapshots) == (30, 0)
@@ -197,12 +197,12 @@ def test_a_controller_that_knows_nothing_yet_answers_nobody_who_knows_something(
 
 def test_who_leads_is_told_with_everything_and_by_itself() -> None:
     log, follower = Log(), Follower()
-    log.subscribers.leads(2)
+    log.subscribers.announce_leader(2)
     log.follow(follower)
     assert follower.leader == 2
     log.commit(1)
     assert follower.leader == 2
-    log.subscribers.leads(-1)
+    log.subscribers.announce_leader(-1)
     assert (follower.leader, follower.applied) == (-1, 1)
 
 
@@ -212,7 +212,7 @@ def test_a_snapshot_that_replaces_what_we_knew_reaches_everybody() -> None:
     log.follow(follower)
     log.end = 9
     log.image.apply(ProducerIdsReserved(next_id=70))
-    log.subscribers.committed(Commit(0, [ProducerIdsReserved(next_id=70)], 9, snapshot=True))
+    log.subscribers.publish_commit(Commit(0, [ProducerIdsReserved(next_id=70)], 9, snapshot=True))
     log.follow(late)
     for each in (follower, late):
         assert (each.applied, each.snapshots, each.image.next_producer_id) == (9, 1, 70)
@@ -226,5 +226,5 @@ def test_what_was_told_before_the_disk_was_full_is_not_told_again() -> None:
     log.end = 0
     assert not log.follow(other), "our own image is not there yet"
     log.end = 3
-    log.subscribers.committed(known)
+    log.subscribers.publish_commit(known)
     assert follower.applied == other.applied == 3

@@ -55,7 +55,7 @@ def test_each_switching_on_has_a_new_tier_id_and_each_end_is_a_pending_removal(w
     second = image.tier_id(topic)
     assert second not in ("", first)
 
-    restored = MetadataImage().restored(read_records(pack_snapshot(image.records(), 0)))
+    restored = MetadataImage().build_from_snapshot(read_records(pack_snapshot(image.snapshot_records(), 0)))
     assert (restored.tiers, list(restored.tier_removals)) == ({topic: second}, [first])
 
     world.ask(m.FinishRemoval(tier_id=second))
@@ -76,8 +76,8 @@ def test_the_slices_of_the_topic_follow_its_tier_id(world):
         before = len(world.log)
         assert not alter(world, settings)
         for record in world.log[before:]:
-            dirty.note(record)
-        assert dirty.take([], world.image) == [(topic, 0), (topic, 1)]
+            dirty.mark_affected(record)
+        assert dirty.pop_dirty_keys([], world.image) == [(topic, 0), (topic, 1)]
         assert bool(make_slice(world.image, SlicePeers(1), 0, 0, world.state(), NOBODY).tier_id) == (settings is ON)
 
 
@@ -115,7 +115,7 @@ def test_no_way_of_switching_off_deletes_without_the_topics_own_consent(world):
 def test_no_default_compacts_a_tiered_topic_or_blocks_its_throttles(world):
     world.topic("t", [1], **ON, **{"local.retention.ms": "9"})
     assert "cannot be compacted" in alter(world, {"log.cleanup.policy": "compact"}, "")
-    elsewhere = MetadataImage({POLICY: "compact"}).restored(world.image.records())
+    elsewhere = MetadataImage({POLICY: "compact"}).build_from_snapshot(world.image.snapshot_records())
     assert not LogConfig.from_topic(elsewhere.topic_configs("t")).compact
     assert not alter(world, {POLICY: "delete"})
     assert not alter(world, {"log.cleanup.policy": "compact", "log.retention.ms": "5"}, "")

@@ -18,19 +18,19 @@ def image_of(*nodes: int) -> MetadataImage:
 
 def test_the_log_says_who_votes_where_once_and_again_when_it_changes() -> None:
     image = image_of(1, 2, 3)
-    first = voters.changes(image, (1, 2))
+    first = voters.voter_change_records(image, (1, 2))
     image.apply_all(first)
     assert image.voters == {1: ("fe80::1", 9645), 2: ("fe80::2", 9645)}
-    assert voters.changes(image, (1, 2)) == []
-    image.apply_all(voters.changes(image, (2, 3)))
+    assert voters.voter_change_records(image, (1, 2)) == []
+    image.apply_all(voters.voter_change_records(image, (2, 3)))
     assert image.voters == {2: ("fe80::2", 9645), 3: ("fe80::3", 9645)}
-    assert image.restored(image.records()).voters == image.voters, "a snapshot keeps it"
+    assert image.build_from_snapshot(image.snapshot_records()).voters == image.voters, "a snapshot keeps it"
 
 
 def test_a_voter_that_is_not_registered_stays_where_it_was() -> None:
     image = image_of(1)
     image.apply(ConfigChanged(resource="quorum", name="2", key="address", value="elsewhere:1"))
-    assert voters.changes(image, (1, 2)) == [
+    assert voters.voter_change_records(image, (1, 2)) == [
         ConfigChanged(resource="quorum", name="1", key="address", value="fe80::1:9645")
     ]
 

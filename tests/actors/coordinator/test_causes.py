@@ -70,7 +70,7 @@ def test_each_epoch_of_the_consumer_protocol_has_a_cause() -> None:
     group.ask(beat("a", 1, [0, 1, 2, 3], client_id="a"))
     group.wait(11)
     group.ask(beat("b", epoch, client_id="b", subscribed_topics=["t", "u"]))
-    group.take(group.machine.topics_changed({"t": (TOPIC_ID, 8)}, group.now()))
+    group.take(group.machine.on_topics_changed({"t": (TOPIC_ID, 8)}, group.now()))
     group.machine.migrates = True
     classic = group.answers[group.join()].member_id
     group.send(m.LeaveGroup(group="g", members=[m.LeavingMember(member_id=classic)]))
@@ -93,21 +93,21 @@ def test_the_log_has_few_lines_of_a_storm_and_the_events_have_all() -> None:
     lines, now = list[Event](), Mock(return_value=0)
     chronicle = Chronicle(1, now, lines.append)
     for _ in range(LINES + 7):
-        chronicle.note_rebalance(make_cause(client_id="a\nb", reason="\x1b[2J{x}"))
-    chronicle.note_rebalance(make_cause(cause="expired"))
-    chronicle.note_rebalance(make_cause(group="other\n"))
+        chronicle.record_rebalance(make_cause(client_id="a\nb", reason="\x1b[2J{x}"))
+    chronicle.record_rebalance(make_cause(cause="expired"))
+    chronicle.record_rebalance(make_cause(group="other\n"))
     now.return_value = PERIOD_MS
-    chronicle.note_rebalance(make_cause())
+    chronicle.record_rebalance(make_cause())
     assert len(lines) == LINES + 3 and "7 of the same cause" in lines[-1].text
     assert all(line.text.isprintable() for line in lines)
-    assert len(chronicle.events(m.ListEvents(rebalances=True, group="g"))) == LINES + 9
-    assert not chronicle.events(m.ListEvents(), own=True), "an older node would show them without a check"
+    assert len(chronicle.list_events(m.ListEvents(rebalances=True, group="g"))) == LINES + 9
+    assert not chronicle.list_events(m.ListEvents(), own=True), "an older node would show them without a check"
 
 
 def test_a_restricted_user_learns_no_topic_from_a_rebalance() -> None:
-    monitor = Mock(chronicle=Chronicle(1, lambda: 0, Mock()), peers=Mock(others=list))
+    monitor = Mock(chronicle=Chronicle(1, lambda: 0, Mock()), peers=Mock(other_unfenced_nodes=list))
     for topics in (["open"], ["open", "wages"], None):
-        monitor.chronicle.note_rebalance(make_cause(topics=topics, reason="revoking wages-0"))
+        monitor.chronicle.record_rebalance(make_cause(topics=topics, reason="revoking wages-0"))
     rights = Mock(allows=lambda operation, kind, name="": name in ("g", "open"))
     (event,), _ = asyncio.run(list_events(monitor, rights, m.ListEvents()))
     assert "wages" not in repr(event)

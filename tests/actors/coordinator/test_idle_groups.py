@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from logeion.actors.coordinator import group_table, idle_groups
-from logeion.actors.coordinator.idle_groups import Survey, idle_limit
+from logeion.actors.coordinator.idle_groups import Survey, max_idle_groups
 from logeion.actors.coordinator.index import GroupIndex
 from logeion.actors.coordinator.records import ClassicValue, GroupKey, GroupRecord, ShareValue
 from logeion.actors.coordinator.step import Now
@@ -17,11 +17,11 @@ from logeion.actors.coordinator.stored import Stored
 from logeion.actors.messages import GroupChanged, ListPositions, OffsetsExpired, OffsetToCommit
 from logeion.actors.node.monitor.chronicle import Chronicle
 from logeion.actors.settings.sections import GroupsSection
-from logeion.client.admin.redrive import progress_group
+from logeion.client.admin.redrive import progress_group_id
 from logeion.log.steps import finish
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.markers import build_marker
-from logeion.wire.receipts import receipt_name
+from logeion.wire.receipts import receipt_group_name
 from logeion.wire.records import build_batch
 from tests.actors.coordinator.test_index import NOW, indexed, list_all
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
@@ -30,14 +30,14 @@ from tests.harness.stored_groups import DAY_MS, batch_of, group_records
 
 def add(index: GroupIndex, group: str, days: float, *, runs: int = 1, offsets: int = 8) -> None:
     for record in group_records(group, "t", TOPIC_ID, NOW.wall_ms - int(days * DAY_MS), runs=runs, offsets=offsets):
-        index.apply(record)
+        index.apply_record(record)
 
 
 def survey_and_find_due(index: GroupIndex, now: Now = NOW) -> list[str]:
     index.survey = Survey(index.settings, now.wall_ms)
     finish(index.add_to_survey(index.survey, list(index.groups)))
-    finish(index.survey.finish())
-    return finish(index.find_due(index.groups, {TOPIC_ID}, now))
+    finish(index.survey.choose_surplus_groups())
+    return finish(index.find_groups_due_upkeep(index.groups, {TOPIC_ID}, now))
 
 
 def test_a_group_keeps_its_offsets_for_400_days() -> None:
@@ -45,7 +45,7 @@ def test_a_group_keeps_its_offsets_for_400_days() -> None:
     add(index, "kept", 399.9)
     add(index, "gone", 400.1)
     assert survey_and_find_due(index) == ["gone"]
-    expired = index.machine("gone").expire(NOW).expired
+    expired = index.read_only_machine("gone").expire_offsets(NOW).expired
     assert expired and expired.offsets == 8 and "groups.offsets_retention_ms" in expired.cause
 
 
@@ -58,7 +58,7 @@ def test_a_group_is_idle_after_seven_days_without_members_commits_and_transactio
     )
     for group, days in (("young", 6.9), ("old", 7.1), ("left", 30), ("open", 30)):
         add(index, group, days, runs=0)
-    index.apply(group_records("open", "t", TOPIC_ID, 0)[0], producer_id=7)
+    index.apply_record(group_records("open", "t", TOPIC_ID, 0)[0], producer_id=7)
     assert [entry.group for entry in list_all(index) if entry.idle] == ["old"]
     add(index, "old", 0, runs=0, offsets=1)
     assert not any(entry.idle for entry in list_all(index))
@@ -68,7 +68,7 @@ def test_a_group_is_idle_after_seven_days_without_members_commits_and_transactio
 def test_the_limit_drops_first_the_groups_that_ran_once_and_never_receipts_redrives_or_young_groups(limit: int) -> None:
     index = indexed(idle_max=limit)
     order = [("once-old", 20, 1), ("once-new", 8, 1), ("assigned", 90, 0), ("yearly", 300, 2), ("monthly", 30, 9)]
-    kept = [("young", 6, 1), (receipt_name(b"", "t", TOPIC_ID), 390, 0), (progress_group("jobs"), 390, 1)]
+    kept = [("young", 6, 1), (receipt_group_name(b"", "t", TOPIC_ID), 390, 0), (progress_group_id("jobs"), 390, 1)]
     for group, days, runs in order + kept:
         add(index, group, days, runs=runs)
     assert survey_and_find_due(index) == sorted(group for group, _, _ in order[: max(0, 5 - limit)])
@@ -91,24 +91,24 @@ def test_the_partitions_of_the_offsets_topic_share_the_limit() -> None:
         add(index, f"run-{days}", days)
     survey = Survey(index.settings, NOW.wall_ms, partitions=8)
     finish(index.add_to_survey(survey, list(index.groups)))
-    finish(survey.finish())
+    finish(survey.choose_surplus_groups())
     assert list(survey.surplus) == ["run-10"]
 
 
 def test_a_retention_that_the_operator_has_set_wins_over_the_default_limit() -> None:
-    assert idle_limit(GroupsSection()) == 50_000
-    assert idle_limit(GroupsSection(offsets_retention_ms=30 * DAY_MS)) > 2**31
-    assert idle_limit(GroupsSection(offsets_retention_ms=30 * DAY_MS, idle_max=5)) == 5
+    assert max_idle_groups(GroupsSection()) == 50_000
+    assert max_idle_groups(GroupsSection(offsets_retention_ms=30 * DAY_MS)) > 2**31
+    assert max_idle_groups(GroupsSection(offsets_retention_ms=30 * DAY_MS, idle_max=5)) == 5
 
 
 def test_a_surplus_group_that_returns_in_the_last_moment_keeps_all_its_offsets() -> None:
     index = indexed(idle_max=1)
     add(index, "wide", 8, offsets=11)
     assert survey_and_find_due(index) == ["wide"]
-    unused, used = index.machine("wide"), index.machine("wide")
+    unused, used = index.read_only_machine("wide"), index.read_only_machine("wide")
     unused.surplus_since_ms = used.surplus_since_ms = index.surplus_since_ms("wide", NOW.wall_ms)
     used.offsets.commit([OffsetToCommit(topic="t", partition=0, offset=9)], NOW)
-    assert len(unused.expire(NOW).records) == 12 and not used.expire(NOW).records
+    assert len(unused.expire_offsets(NOW).records) == 12 and not used.expire_offsets(NOW).records
     add(index, "wide", 0, runs=0, offsets=1)
     assert index.surplus_since_ms("wide", NOW.wall_ms) is None
 
@@ -117,12 +117,12 @@ def test_a_clock_that_is_ahead_for_a_moment_expires_no_offset() -> None:
     index = indexed(idle_max=1)
     add(index, "a", 1)
     add(index, "b", 1)
-    machine = index.machine("a")
-    machine.loaded(NOW)
+    machine = index.read_only_machine("a")
+    machine.on_loaded(NOW)
     assert not survey_and_find_due(index)
     for mono, days, expires in ((600, 500, False), (1200, 0, False), (1800, 500, False), (2400, 500, True)):
         now = Now(mono, NOW.wall_ms + days * DAY_MS)
-        assert bool(survey_and_find_due(index, now)) == bool(machine.elapsed(now).expired) == expires
+        assert bool(survey_and_find_due(index, now)) == bool(machine.on_timer(now).expired) == expires
 
 
 def test_metrics_get_few_unused_groups_and_each_group_that_returns(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -143,7 +143,7 @@ def test_unchanged_groups_take_little_memory_and_lose_nothing(monkeypatch: pytes
     monkeypatch.setattr(group_table, "NEW_GROUPS", 5)
     index = indexed()
     add(index, "first", 8)
-    before = index.read("first")
+    before = index.stored_records("first")
     tracemalloc.start()
     try:
         for number in range(300):
@@ -151,18 +151,18 @@ def test_unchanged_groups_take_little_memory_and_lose_nothing(monkeypatch: pytes
         assert tracemalloc.get_traced_memory()[0] < 300 * 1_000
     finally:
         tracemalloc.stop()
-    assert index.read("first") == before
+    assert index.stored_records("first") == before
     add(index, "first", 0, runs=0, offsets=1)
-    assert index.read("first")[1:] == before[1:] and index.read("first") != before
+    assert index.stored_records("first")[1:] == before[1:] and index.stored_records("first") != before
 
 
 def test_markers_are_skipped_only_while_no_transaction_is_open() -> None:
     index, marker = indexed(), build_marker(7, 0, commit=True, coordinator_epoch=0, timestamp=1)
     same_size = pack_batch(replace(read_header(marker), attributes=0x10), marker[HEADER_SIZE:])
     for rest in (b"", marker[:-1], same_size + marker):
-        assert index.skip_batches(memoryview(marker * 5 + rest), len(marker)) == 4 * len(marker)
-    index.apply(group_records("open", "t", TOPIC_ID, 0)[0], producer_id=7)
-    assert index.skip_batches(memoryview(marker * 5), 0) == 0
+        assert index.skip_irrelevant_markers(memoryview(marker * 5 + rest), len(marker)) == 4 * len(marker)
+    index.apply_record(group_records("open", "t", TOPIC_ID, 0)[0], producer_id=7)
+    assert index.skip_irrelevant_markers(memoryview(marker * 5), 0) == 0
 
 
 def test_the_log_names_at_most_a_hundred_expired_groups_a_minute() -> None:
@@ -170,8 +170,8 @@ def test_the_log_names_at_most_a_hundred_expired_groups_a_minute() -> None:
     chronicle = Chronicle(1, lambda: clock[0], lambda event: lines.append(event.text))
     for number in range(301):
         clock[0] = number * 200
-        chronicle.note_expiry(OffsetsExpired(group=f"g{number}", offsets=1, cause="old"))
-        chronicle.group(GroupChanged(group=f"g{number}", state="Dead"))
+        chronicle.record_offset_expiry(OffsetsExpired(group=f"g{number}", offsets=1, cause="old"))
+        chronicle.on_group_changed(GroupChanged(group=f"g{number}", state="Dead"))
     assert len(lines) == 101 and "'g0'" in lines[0] and "not logged" in lines[99] and "'g300'" in lines[100]
 
 
@@ -190,15 +190,15 @@ def test_a_replay_that_defers_batches_gives_the_same_groups(seed: int, monkeypat
             batch_of([Stored(record.key, None) for record in records]),
             batch_of([Stored(records[0].key, b"of a later release")]),
             batch_of(group_records("other", "t", TOPIC_ID, time_ms) + records),
-            build_batch([records[0].record()], producer_id=7, producer_epoch=0, base_sequence=0, transactional=True),
+            build_batch([records[0].to_record()], producer_id=7, producer_epoch=0, base_sequence=0, transactional=True),
             build_marker(7, 0, commit=chance.random() < 0.5, coordinator_epoch=0, timestamp=1),
         ]
         batch = memoryview(chance.choice(choices))
-        unreported += len(eager.take(batch, read_header(batch)))
-        if lazy.groups.defer(batch, read_header(batch)):
+        unreported += len(eager.apply_batch(batch, read_header(batch)))
+        if lazy.groups.defer_decoding(batch, read_header(batch)):
             deferred += 1
         else:
-            unreported -= len(lazy.take(batch, read_header(batch)))
+            unreported -= len(lazy.apply_batch(batch, read_header(batch)))
     assert deferred > 30 and list_all(lazy) == list_all(eager)
     assert survey_and_find_due(lazy) == survey_and_find_due(eager)
     assert lazy.groups == eager.groups and len(lazy.groups.skipped) == unreported
@@ -214,10 +214,10 @@ def test_live_groups_are_listed_before_the_other_groups_are_decoded(monkeypatch:
     batches[2][0] = Stored(batches[2][0].key, b"is reported once it is decoded")
     for records in [*batches, [Stored(record.key, None) for record in batches[4]]]:
         batch = memoryview(batch_of(records))
-        assert index.groups.defer(batch, read_header(batch))
+        assert index.groups.defer_decoding(batch, read_header(batch))
     add(index, "new", 0)
     for after, expected in ((None, ["new", "nightly", "running"]), ("new", ["nightly", "running"])):
         page = finish(index.list_live_positions(ListPositions(after=after), ["running", "unknown"], NOW))
         assert [group.group for group in page.groups] == expected and not page.complete
     assert not index.groups.skipped
-    assert index.read("unread") and index.groups.skipped
+    assert index.stored_records("unread") and index.groups.skipped

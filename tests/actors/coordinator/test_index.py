@@ -10,7 +10,7 @@ from logeion.actors.coordinator.index import PAGE_RECORDS, GroupIndex
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupKey, GroupRecord, OffsetKey, OffsetValue, encode
 from logeion.actors.coordinator.step import Now
-from logeion.actors.coordinator.stored import Stored, assemble, pack, unpack
+from logeion.actors.coordinator.stored import Stored, assemble_group_records, pack, unpack
 from logeion.actors.messages import GroupEntry, GroupPositions, ListPositions
 from logeion.actors.settings.sections import GroupsSection
 from logeion.log.steps import finish
@@ -23,14 +23,14 @@ def indexed(*logs: list[GroupRecord], **settings: int) -> GroupIndex:
     index = GroupIndex(GroupsSection(**settings))
     for log in logs:
         for record in log:
-            index.apply(Stored(*encode(record)))
+            index.apply_record(Stored(*encode(record)))
     return index
 
 
 def list_all(index: GroupIndex) -> list[GroupEntry]:
-    pages = [finish(index.entries(None, NOW.wall_ms))]
+    pages = [finish(index.list_groups_page(None, NOW.wall_ms))]
     while pages[-1].more:
-        pages.append(finish(index.entries(pages[-1].groups[-1].group, NOW.wall_ms)))
+        pages.append(finish(index.list_groups_page(pages[-1].groups[-1].group, NOW.wall_ms)))
     return [entry for page in pages for entry in page.groups]
 
 
@@ -43,9 +43,11 @@ def test_an_index_answers_what_the_groups_own_coordinator_would() -> None:
     group = Driver()
     group.stable("a", "b")
     index = indexed(group.log, [position("other", 7)])
-    assert index.machine("g").describe() == group.machine.describe()
-    assert index.machine("other").offsets.fetch(None)[0].offset == 7
-    assert {e.group: (e.group_type, e.state, e.protocol_type) for e in finish(index.entries(None, 0)).groups} == {
+    assert index.read_only_machine("g").describe() == group.machine.describe()
+    assert index.read_only_machine("other").offsets.fetch(None)[0].offset == 7
+    assert {
+        e.group: (e.group_type, e.state, e.protocol_type) for e in finish(index.list_groups_page(None, 0)).groups
+    } == {
         "g": ("classic", "Stable", "consumer"),
         "other": ("classic", "Empty", ""),
     }
@@ -56,7 +58,7 @@ def test_a_coordinator_that_is_handed_its_group_stands_where_the_last_one_stood(
     members = group.stable("a", "b")
     index = indexed(group.log)
     heir = GroupMachine("g", GroupsSection())
-    for record in assemble(stored for stored, _ in unpack(pack(index.read("g")))):
+    for record in assemble_group_records(stored for stored, _ in unpack(pack(index.stored_records("g")))):
         heir.replay(record)
     assert heir.describe() == group.machine.describe()
     assert sorted(heir.membership.members) == sorted(members)  # type: ignore[union-attr]
@@ -64,8 +66,10 @@ def test_a_coordinator_that_is_handed_its_group_stands_where_the_last_one_stood(
 
 def test_a_group_without_records_is_gone_from_the_index() -> None:
     index = indexed([position("g", 1), GroupRecord(OffsetKey("g", "t", 0), None)])
-    assert index.read("g") == [] and finish(index.entries(None, 0)).groups == [] and index.groups == {}
-    index.apply(Stored(*encode(GroupRecord(GroupKey("never there"), None))))
+    assert (
+        index.stored_records("g") == [] and finish(index.list_groups_page(None, 0)).groups == [] and index.groups == {}
+    )
+    index.apply_record(Stored(*encode(GroupRecord(GroupKey("never there"), None))))
     assert index.groups == {}
 
 
@@ -78,9 +82,9 @@ def test_upkeep_is_due_for_what_is_past_retention_or_of_a_deleted_topic_or_has_m
         [position("fresh", 1), position("stale", 1, commit_time_ms=NOW.wall_ms - retention - 1)],
         [position("orphan", 1, topic_id="f" * 32)],
     )
-    assert finish(index.find_due(index.groups, {TOPIC_ID}, NOW)) == ["g", "orphan", "stale"]
-    assert index.gone("orphan", {TOPIC_ID}) == ["f" * 32]
-    assert index.gone("fresh", {TOPIC_ID}) == []
+    assert finish(index.find_groups_due_upkeep(index.groups, {TOPIC_ID}, NOW)) == ["g", "orphan", "stale"]
+    assert index.deleted_topic_ids("orphan", {TOPIC_ID}) == ["f" * 32]
+    assert index.deleted_topic_ids("fresh", {TOPIC_ID}) == []
 
 
 @pytest.mark.parametrize(("settings", "delay_s"), [({}, 600), ({"offsets_retention_ms": 3_000}, 3)])
@@ -88,7 +92,7 @@ def test_a_new_index_delays_expiry_but_no_other_upkeep(settings, delay_s) -> Non
     index = indexed([position("stale", 1, commit_time_ms=0), position("orphan", 1, topic_id="f" * 32)], **settings)
     index.expiry_delay.begin(50.0)
     for mono, due in ((49.9 + delay_s, ["orphan"]), (50.0 + delay_s, ["orphan", "stale"])):
-        assert finish(index.find_due(index.groups, {TOPIC_ID}, Now(mono, NOW.wall_ms))) == due
+        assert finish(index.find_groups_due_upkeep(index.groups, {TOPIC_ID}, Now(mono, NOW.wall_ms))) == due
 
 
 def test_positions_are_told_a_page_at_a_time_with_the_members_of_each_group() -> None:
@@ -110,6 +114,6 @@ def test_ten_thousand_groups_are_indexed_and_listed() -> None:
     records = [encode(position(f"group-{number}", number)) for number in range(10_000)]
     index = GroupIndex(GroupsSection())
     for key, value in records:
-        index.apply(Stored(key, value))
+        index.apply_record(Stored(key, value))
     assert len(list_all(index)) == 10_000
-    assert not finish(index.find_due(index.groups, {TOPIC_ID}, NOW))
+    assert not finish(index.find_groups_due_upkeep(index.groups, {TOPIC_ID}, NOW))

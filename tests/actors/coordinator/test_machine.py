@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.coordinator.assignors import range_, uniform
+from logeion.actors.coordinator.assignors import assign_range, assign_uniform
 from logeion.actors.coordinator.classic import subscribed_topics
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupRecord, decode, encode
 from logeion.actors.coordinator.step import Now, Step
-from logeion.actors.coordinator.stored import GroupStore, assemble
+from logeion.actors.coordinator.stored import GroupStore, assemble_group_records
 from logeion.actors.settings.sections import GroupsSection
 from logeion.wire import errors
 
@@ -47,8 +47,10 @@ class Driver:
         self.log += [decode(*encode(r)) for r in step.records]
         for record in step.records:
             store = GroupStore()
-            store.migrate()
-            assert assemble(store.write(record)) == ([record] if record.value else []), "Kafka's format loses nothing"
+            store.migrate_to_kafka_format()
+            assert assemble_group_records(store.encode_changes(record)) == ([record] if record.value else []), (
+                "Kafka's format loses nothing"
+            )
         for token, reply in step.replies:
             assert token not in self.answers, "answered twice"
             self.answers[token] = reply
@@ -65,7 +67,7 @@ class Driver:
         until = self.time + seconds
         while self.machine.deadline <= until:
             self.time = max(self.time, self.machine.deadline)
-            self.take(self.machine.elapsed(self.now()))
+            self.take(self.machine.on_timer(self.now()))
         self.time = until
 
     def reborn(self) -> Driver:
@@ -75,7 +77,7 @@ class Driver:
         other.time, other.log = self.time, list(self.log)
         for record in self.log:
             other.machine.replay(record)
-        other.machine.loaded(other.now())
+        other.machine.on_loaded(other.now())
         return other
 
     def join(self, member_id: str = "", **changes: Any) -> int:
@@ -336,7 +338,7 @@ def test_offsets_of_a_subscribed_topic_are_not_deleted() -> None:
 def test_offsets_expire_only_after_the_group_was_empty_for_the_retention() -> None:
     group = Driver(offsets_retention_ms=3_600_000)
     (member,) = group.stable("a", session_timeout_ms=1_800_000)
-    group.machine.loaded(group.now())
+    group.machine.on_loaded(group.now())
     offsets = [m.OffsetToCommit(topic="t", partition=0, offset=1)]
     group.ask(m.CommitOffsets(group="g", generation=1, member_id=member, offsets=offsets))
     for _ in range(5):
@@ -357,9 +359,9 @@ def test_offsets_of_a_deleted_topic_go_with_it() -> None:
         m.OffsetToCommit(topic="t", partition=1, offset=2, topic_id="f" * 32),
     ]
     group.ask(m.CommitOffsets(group="g", generation=-1, member_id="", offsets=offsets))
-    group.take(group.machine.topics_gone([TOPIC_ID]))
+    group.take(group.machine.on_topics_deleted([TOPIC_ID]))
     assert list(group.machine.offsets.committed) == [("t", 1)], "the new topic of that name keeps its position"
-    group.take(group.reborn().machine.topics_gone(["f" * 32]))
+    group.take(group.reborn().machine.on_topics_deleted(["f" * 32]))
 
 
 @pytest.mark.parametrize("bad", [b"", b"\0", b"\0\0\0\0\0\5\0\1a", b"\0\0\x7f\xff\xff\xff", b"\0\0\xff\xff\xff\xff"])
@@ -369,7 +371,7 @@ def test_a_malformed_subscription_is_seen_and_hurts_nobody(bad: bytes) -> None:
     group = Driver()
     joined = group.answers[group.join(protocols=[m.GroupProtocol(name="range", metadata=bad)])]
     assert joined.code == 0
-    assert group.machine.membership.subscribed() is None  # type: ignore[union-attr]
+    assert group.machine.membership.subscribed_topic_names() is None  # type: ignore[union-attr]
 
 
 # KIP-848 ------------------------------------------------------------------------------------------------------------
@@ -480,7 +482,9 @@ def test_new_partitions_reach_the_members_of_a_pattern() -> None:
     group = Driver()
     group.ask(beat("a", 0, subscribed_topics=[], subscribed_regex="t.*"))
     other = "0" * 31 + "2"
-    group.take(group.machine.topics_changed({"t": (TOPIC_ID, 4), "tea": (other, 1), "x": ("f" * 32, 1)}, group.now()))
+    group.take(
+        group.machine.on_topics_changed({"t": (TOPIC_ID, 4), "tea": (other, 1), "x": ("f" * 32, 1)}, group.now())
+    )
     answer = group.ask(beat("a", 1))
     assert {(t.topic_id, tuple(t.partitions)) for t in answer.assignment} == {(TOPIC_ID, (0, 1, 2, 3)), (other, (0,))}
 
@@ -548,7 +552,7 @@ def test_a_group_changes_its_protocol_when_it_is_empty_and_its_generations_go_on
     assert group.reborn().ask(m.DescribeGroup(group="g")).state in ("CompletingRebalance", "PreparingRebalance")
 
 
-@pytest.mark.parametrize("assignor", [uniform, range_])
+@pytest.mark.parametrize("assignor", [assign_uniform, assign_range])
 def test_every_partition_has_one_owner_and_stays_where_it_may(assignor: Any) -> None:
     topics = {"x": 5, "y": 3}
     everybody = {member: {"x", "y"} for member in "abc"}
@@ -562,7 +566,7 @@ def test_every_partition_has_one_owner_and_stays_where_it_may(assignor: Any) -> 
 
 
 def test_uniform_moves_no_more_than_evenness_needs() -> None:
-    first = uniform({member: {"x"} for member in "ab"}, {"x": 6}, {})
-    second = uniform({member: {"x"} for member in "abc"}, {"x": 6}, first)
+    first = assign_uniform({member: {"x"} for member in "ab"}, {"x": 6}, {})
+    second = assign_uniform({member: {"x"} for member in "abc"}, {"x": 6}, first)
     assert {member: len(share) for member, share in second.items()} == {"a": 2, "b": 2, "c": 2}
     assert all(second[member] <= first[member] for member in "ab")

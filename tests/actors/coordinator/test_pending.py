@@ -56,11 +56,11 @@ def test_a_position_in_doubt_expires_only_after_the_index_has_found_it_stable() 
     offsets = group.machine.offsets
     assert commit(group, transaction=None) == commit(group) == 0
     group.wait(5)
-    offsets.settle(dict(offsets.in_doubt), at(-1, code=errors.UnstableOffsetCommitError.code))
-    assert not group.machine.expire(group.now()).records
-    offsets.settle(dict(offsets.in_doubt), at(5))
+    offsets.resolve_in_doubt(dict(offsets.in_doubt), at(-1, code=errors.UnstableOffsetCommitError.code))
+    assert not group.machine.expire_offsets(group.now()).records
+    offsets.resolve_in_doubt(dict(offsets.in_doubt), at(5))
     assert offsets.fetch(None, stable=True) == at(5)
-    assert group.machine.expire(group.now()).records
+    assert group.machine.expire_offsets(group.now()).records
 
 
 def test_an_answer_of_the_index_does_not_settle_a_later_write() -> None:
@@ -69,16 +69,16 @@ def test_an_answer_of_the_index_does_not_settle_a_later_write() -> None:
     commit(group)
     asked = dict(offsets.in_doubt)
     commit(group)
-    offsets.settle(asked, at(5))
-    assert offsets.doubts([("t", 0)]) and not offsets.doubts([("t", 1)])
-    offsets.settle(dict(offsets.in_doubt), at(-1, topic_id=""))
+    offsets.resolve_in_doubt(asked, at(5))
+    assert offsets.is_any_in_doubt([("t", 0)]) and not offsets.is_any_in_doubt([("t", 1)])
+    offsets.resolve_in_doubt(dict(offsets.in_doubt), at(-1, topic_id=""))
     assert not group.machine.exists, "both transactions were aborted"
 
 
 def test_a_position_in_doubt_is_deleted_with_its_group_or_topic() -> None:
     group = Driver()
     commit(group)
-    assert [record.value for record in group.machine.topics_gone([TOPIC_ID]).records] == [None]
+    assert [record.value for record in group.machine.on_topics_deleted([TOPIC_ID]).records] == [None]
     commit(group)
     assert group.ask(m.DeleteGroup(group="g")).code == 0
     assert [stored.value for stored in group.log] == [None] and not group.machine.exists
@@ -89,5 +89,5 @@ def test_an_earlier_offset_counts_unless_a_later_transaction_commits_its_own(lat
     pending, earlier, later = Pending(), Stored(b"key", b"5"), Stored(b"key", b"9")
     pending.add(1, "g", earlier)
     pending.add(2, "g", later)
-    assert pending.end(2, later_commits) == [("g", later if later_commits else None)]
-    assert pending.end(1, True) == [("g", None if later_commits else earlier)]
+    assert pending.end_transaction(2, later_commits) == [("g", later if later_commits else None)]
+    assert pending.end_transaction(1, True) == [("g", None if later_commits else earlier)]

@@ -73,8 +73,8 @@ async def serving(*requests: Any) -> tuple[group_service.GroupService, Mock]:
         on_event=Mock(),
     )
     for number, request in enumerate(requests):
-        service.take(lanes.gateway, number, request)
-    while not lanes.partition.call.called or writer.line.jobs or writer._flushing:
+        service.queue_request(lanes.gateway, number, request)
+    while not lanes.partition.call.called or writer.line.job_count or writer._flushing:
         await asyncio.sleep(0)
     return service, lanes
 
@@ -99,7 +99,7 @@ async def answer_append(lanes: Mock, number: int, reply: Any) -> bytes:
 
 
 async def ask(service: group_service.GroupService, request: Any) -> Any:
-    service.take(lane := Mock(), 0, request)
+    service.queue_request(lane := Mock(), 0, request)
     await until(lambda: lane.reply.called)
     return lane.reply.call_args.args[1]
 
@@ -117,7 +117,7 @@ async def test_a_refused_commit_is_not_shown_until_it_is_written_and_heartbeats_
     await answer_append(lanes, 0, APPENDED)
     epoch = lanes.gateway.reply.call_args.args[1].member_epoch
     commit, fetch = replace(PLAIN, member_id="m", generation=epoch), FetchOffsets(group="g")
-    service.take(lanes.gateway, 1, commit)
+    service.queue_request(lanes.gateway, 1, commit)
     refused = await answer_append(lanes, 1, refusal)
     assert lanes.gateway.reply.call_args.args[1].code == UNAVAILABLE
     for change in (replace(commit, offsets=at(9)), replace(BEAT, member_id="new")):
@@ -151,7 +151,7 @@ async def test_refused_batches_are_sent_again_one_at_a_time_and_in_order() -> No
 async def test_a_new_attempt_follows_a_refused_transaction_which_is_not_held() -> None:
     service, lanes = await serving(PENDING)
     await answer_append(lanes, 0, TOO_FEW)
-    service.take(lanes.gateway, 1, PENDING)
+    service.queue_request(lanes.gateway, 1, PENDING)
     await answer_append(lanes, 1, APPENDED)
     assert lanes.partition.call.call_args.args[0].attempt == 2
 
@@ -253,7 +253,7 @@ def test_a_thread_assigns_many_partitions_while_later_requests_wait(monkeypatch:
         )
         fetch = FetchOffsets(group="g", partitions=None)
         for number, request in enumerate((join, fetch, fetch), 1):
-            service.take(lanes.gateway, number, request)
+            service.queue_request(lanes.gateway, number, request)
         await asyncio.sleep(0.05)  # nothing may happen
         assert decided == [] and lanes.gateway.reply.call_args.args[1].code == Code.COORDINATOR_LOAD_IN_PROGRESS
         go_on.set()
@@ -277,9 +277,9 @@ def test_a_short_idle_time_waits_for_the_first_request_and_seldom_checks_a_group
         loop, machine = Mock(time=lambda: times[-1]), Mock(idle=idle)
         parts = {name: Mock() for name in ("store", "index", "went_idle", "on_state", "on_event")}
         service = group_service.GroupService(Mock(loop=loop), Mock(), machine, idle_s=1, grace_s=15, **parts)
-        service.follow = Mock()
+        service.apply_step = Mock()
         while times[-1] < 60 and not service.leaving:
-            service._check_idle()
+            service._stop_if_idle()
             times.append(times[-1] + loop.call_later.call_args.args[0])
         return times[:-1]
 

@@ -29,7 +29,7 @@ def assigned(answer: Any) -> dict[str, int] | None:
 
 
 def change_topics(group: Driver, **topics: tuple[str, int]) -> None:
-    group.take(group.machine.topics_changed(topics, group.now()))
+    group.take(group.machine.on_topics_changed(topics, group.now()))
 
 
 def test_each_new_member_has_all_partitions_in_its_first_answer_and_disturbs_no_other() -> None:
@@ -37,7 +37,9 @@ def test_each_new_member_has_all_partitions_in_its_first_answer_and_disturbs_no_
     assert [assigned(group.ask(work(member, 0, "t", "later"))) for member in "ab"] == [{TOPIC_ID: 4}] * 2
     written = len(group.log)
     assert assigned(group.ask(work("a", 1))) is None and len(group.log) == written
-    assert group.machine.entry() == m.GroupEntry(group="g", group_type="share", state="Stable", protocol_type="share")
+    assert group.machine.list_entry() == m.GroupEntry(
+        group="g", group_type="share", state="Stable", protocol_type="share"
+    )
 
 
 def test_a_member_learns_of_new_partitions_and_topics_although_answers_are_lost() -> None:

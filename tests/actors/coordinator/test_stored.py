@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from logeion.actors.coordinator import records
 from logeion.actors.coordinator.index import GroupIndex
-from logeion.actors.coordinator.kafka_schemas import read_key
+from logeion.actors.coordinator.kafka_schemas import decode_key
 from logeion.actors.coordinator.step import Now
-from logeion.actors.coordinator.stored import UNREADABLE, GroupStore, Stored, assemble, is_msgpack
+from logeion.actors.coordinator.stored import UNREADABLE, GroupStore, Stored, assemble_group_records, is_msgpack
 from logeion.actors.messages import FetchOffsets, GroupProtocol, TopicPartitions
 from logeion.actors.settings.sections import GroupsSection
 from logeion.log.config import LogConfig
@@ -69,8 +69,8 @@ def member(number: int, member_id: str) -> records.GroupRecord:
 
 def in_kafkas_format(*group_records: records.GroupRecord) -> list[Stored]:
     store = GroupStore()
-    store.migrate()
-    return [stored_record for record in group_records for stored_record in store.write(record)]
+    store.migrate_to_kafka_format()
+    return [stored_record for record in group_records for stored_record in store.encode_changes(record)]
 
 
 class History:
@@ -90,11 +90,11 @@ class History:
     def append(self, batch: bytes) -> None:
         header = read_header(batch)
         self.log.append(batch, header, epoch=1, now_ms=self.now)
-        assert not self.live.take(memoryview(batch), header)
+        assert not self.live.apply_batch(memoryview(batch), header)
         self.written += header.count
 
     def write(self, stored: list[Stored], producer: int | None = None) -> None:
-        batch = [stored_record.record(at, self.now) for at, stored_record in enumerate(stored)]
+        batch = [stored_record.to_record(at, self.now) for at, stored_record in enumerate(stored)]
         if producer is not None:
             of = {"producer_epoch": self.epochs[producer], "base_sequence": len(self.open.get(producer, ()))}
             self.append(build_batch(batch, producer_id=producer, transactional=True, **of))
@@ -107,14 +107,14 @@ class History:
         record = chance.choice(others + [position(now, number) for number in range(4)])
         if chance.random() < 0.3:
             record = records.GroupRecord(record.key, None)
-        self.write(self.store.write(record))
+        self.write(self.store.encode_changes(record))
         self.counted.append((now, record))
 
     def transactional(self) -> None:
         producer = self.chance.randrange(3)
         if self.chance.random() < 0.5:
             record = position(self.now, self.chance.randrange(4))
-            self.write(self.store.write(record), producer)
+            self.write(self.store.encode_changes(record), producer)
             self.open.setdefault(producer, []).append((self.now, record))
             return
         commit, writes = self.chance.random() < 0.6, self.open.pop(producer, [])
@@ -132,15 +132,17 @@ class History:
         data = memoryview(b"".join(path.read_bytes() for path in sorted(self.folder.glob("*.log"))))
         self.live = GroupIndex(GroupsSection())
         for at, header in iter_headers(data):
-            assert not self.live.take(data[at : at + header.size], header)
-        self.store = GroupStore(stored_record for stored_record, _ in self.live.read("g"))
+            assert not self.live.apply_batch(data[at : at + header.size], header)
+        self.store = GroupStore(stored_record for stored_record, _ in self.live.stored_records("g"))
         return sum(header.count for _, header in iter_headers(data))
 
     def check(self) -> None:
         newest: dict[records.Key, records.Value | None] = {
             stored_record.key: stored_record.value for _, stored_record in sorted(self.counted)
         }
-        found = assemble(stored_record for stored_record, pending in self.live.read("g") if not pending)
+        found = assemble_group_records(
+            stored_record for stored_record, pending in self.live.stored_records("g") if not pending
+        )
         assert {stored_record.key: stored_record.value for stored_record in found} == {
             key: value for key, value in newest.items() if value
         }
@@ -154,20 +156,20 @@ def test_a_group_stays_the_same_through_migration_transactions_and_compaction(tm
         finalised = history.now > 40
         if history.now == 40:
             # The first Coordinator dies half way through the migration.
-            for stored in history.store.migrate()[::2]:
+            for stored in history.store.migrate_to_kafka_format()[::2]:
                 history.write(stored)
         if history.now % 20 == 0:
             history.restart()
         elif finalised:
-            for stored in history.store.migrate():
+            for stored in history.store.migrate_to_kafka_format():
                 history.write(stored)
             history.chance.choice([history.plain, history.transactional])()
         else:
             history.plain()
-            assert all(is_msgpack(stored_record.key) for stored_record, _ in history.live.read("g"))
+            assert all(is_msgpack(stored_record.key) for stored_record, _ in history.live.stored_records("g"))
         history.check()
     assert history.restart() < history.written * 0.7, "compaction has removed records"
-    assert not any(is_msgpack(stored_record.key) for stored_record, _ in history.live.read("g"))
+    assert not any(is_msgpack(stored_record.key) for stored_record, _ in history.live.stored_records("g"))
     history.log.close()
 
 
@@ -176,7 +178,7 @@ def test_a_committed_offset_has_kafkas_bytes() -> None:
     assert stored.key == bytes.fromhex("0001 000167 000174 00000001")
     assert stored.value == bytes.fromhex("0003 0000000000000007 00000002 00016d 0000000000000005")
     with pytest.raises(MalformedError, match="not UTF-8"):
-        read_key(stored.key.replace(b"g", b"\xff"))
+        decode_key(stored.key.replace(b"g", b"\xff"))
 
 
 def test_only_the_changed_parts_of_a_target_are_written_again() -> None:
@@ -194,23 +196,23 @@ def test_only_the_changed_parts_of_a_target_are_written_again() -> None:
 )
 def test_strings_that_are_too_long_for_kafkas_usual_records_are_kept(record: records.GroupRecord) -> None:
     stored = in_kafkas_format(record)
-    assert assemble(stored) == [record]
-    assert GroupStore(stored).migrate() == []
+    assert assemble_group_records(stored) == [record]
+    assert GroupStore(stored).migrate_to_kafka_format() == []
 
 
 def test_an_idle_group_with_msgpack_records_needs_upkeep_once_the_feature_is_finalised() -> None:
     index = GroupIndex(GroupsSection())
-    for stored in GroupStore().write(position(1, group="old")) + in_kafkas_format(position(1, group="new")):
-        index.apply(stored)
-    assert not finish(index.find_due(["old"], {TOPIC_ID}, Now(0, 5)))
+    for stored in GroupStore().encode_changes(position(1, group="old")) + in_kafkas_format(position(1, group="new")):
+        index.apply_record(stored)
+    assert not finish(index.find_groups_due_upkeep(["old"], {TOPIC_ID}, Now(0, 5)))
     index.kafka_format = True
-    assert finish(index.find_due(index.groups, {TOPIC_ID}, Now(0, 5))) == ["old"]
+    assert finish(index.find_groups_due_upkeep(index.groups, {TOPIC_ID}, Now(0, 5))) == ["old"]
 
 
 def test_what_an_older_release_wrote_after_an_unsafe_downgrade_counts() -> None:
-    both = in_kafkas_format(position(1)) + GroupStore().write(position(2))
-    assert assemble(both) == [position(2)]
-    (rewritten,) = GroupStore(both).migrate()
+    both = in_kafkas_format(position(1)) + GroupStore().encode_changes(position(2))
+    assert assemble_group_records(both) == [position(2)]
+    (rewritten,) = GroupStore(both).migrate_to_kafka_format()
     assert rewritten == [Stored(both[1].key, None), *in_kafkas_format(position(2))]
 
 
@@ -225,9 +227,9 @@ def test_a_damaged_record_is_refused_or_leaves_the_index_readable(
     parts[part] = parts[part][:at] + junk + parts[part][at + 3 :]
     index = GroupIndex(GroupsSection())
     for whole in SAMPLES[:-1]:
-        index.apply(whole)
+        index.apply_record(whole)
     try:
-        index.apply(Stored(*parts))
+        index.apply_record(Stored(*parts))
     except UNREADABLE:
-        assert index.fetch(FetchOffsets(group="g")).offsets[0].offset == 1
-    assert "g" in [entry.group for entry in finish(index.entries(None, 0)).groups]
+        assert index.fetch_offsets(FetchOffsets(group="g")).offsets[0].offset == 1
+    assert "g" in [entry.group for entry in finish(index.list_groups_page(None, 0)).groups]

@@ -100,11 +100,11 @@ class World:
     def spawn(self, work):
         return self.loop.create_task(work)
 
-    def after(self, seconds, callback, *arguments):
+    def call_later(self, seconds, callback, *arguments):
         return self.loop.call_later(seconds, callback, *arguments)
 
     @property
-    def shown(self) -> tuple[int, int]:
+    def metadata_cache_key(self) -> tuple[int, int]:
         """What Metadata responses depend on."""
         return self.image.version, len(self.given_up)
 
@@ -119,39 +119,39 @@ class World:
     async def wait_until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         return condition()
 
-    async def wait_running(self, topic_ids: Iterable[str], timeout_s: float) -> bool:
+    async def wait_leaders_running(self, topic_ids: Iterable[str], timeout_s: float) -> bool:
         return True
 
-    async def ask_controller(self, message: m.Message, timeout_s: float) -> m.Message:
+    async def call_controller(self, message: m.Message, timeout_s: float) -> m.Message:
         assert timeout_s > 0
         reply = m.decode(m.encode(self.controller(message)))
         if isinstance(reply, m.Refused):
             raise RefusedError(reply.code, reply.reason)
         return reply
 
-    async def ask_partition(
+    async def call_partition_leader(
         self, topic_id: str, partition: int, make: Callable[[int], m.Message], timeout_s: float, payload: object = ()
     ) -> m.Message:
         assert timeout_s > 0
         return self.partition(topic_id, partition, make(self.image.topics[topic_id].partitions[partition].leader_epoch))
 
-    async def ask_replica(self, topic_id: str, partition: int, message: m.Message, timeout_s: float) -> m.Message:
+    async def call_replica(self, topic_id: str, partition: int, message: m.Message, timeout_s: float) -> m.Message:
         assert timeout_s > 0
         return self.replica(topic_id, partition, message)
 
-    def running(self, topic_id: str, partition: int) -> bool:
+    def is_leader_running(self, topic_id: str, partition: int) -> bool:
         return True
 
-    def offline(self, topic_id: str, partition: int) -> bool:
+    def is_offline(self, topic_id: str, partition: int) -> bool:
         return (topic_id, partition) in self.given_up
 
-    def leader_code(self, topic_id: str, partition: int) -> int:
+    def leader_error_code(self, topic_id: str, partition: int) -> int:
         state = self.image.partition(topic_id, partition)
         if state is None:
             return 3
         return 0 if state.leader == self.node else 5 if state.leader < 0 else 6
 
-    def advertised(self, local: tuple[str, int]) -> tuple[str, int]:
+    def advertised_address(self, local: tuple[str, int]) -> tuple[str, int]:
         return local
 
     async def ask(self, handler: Any, key: int, version: int, request: Struct) -> tuple[Any, Any]:

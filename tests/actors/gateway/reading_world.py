@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from logeion.actors.gateway.dialler import Dialler
-from logeion.actors.gateway.records.fetch import fetch
-from logeion.actors.gateway.records.produce import produce
+from logeion.actors.gateway.records.fetch import handle_fetch
+from logeion.actors.gateway.records.produce import handle_produce
 from logeion.actors.gateway.records.sources import FetchSource
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes import lane_table as processes
@@ -89,13 +89,15 @@ class Gateway:
         )
         self.dialler = Dialler(self.state, node.run_dir)
         for leader in node.leaders:
-            self.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=leader, epoch=EPOCH))
+            self.dialler.on_node_message(PartitionRunning(topic_id=TOPIC, partition=leader, epoch=EPOCH))
 
     def apply(self, *records: MetadataRecord) -> None:
-        self.state.apply(self.state.cluster.applied, self.state.cluster.applied + len(records), list(records), False)
+        self.state.apply_metadata(
+            self.state.cluster.applied, self.state.cluster.applied + len(records), list(records), False
+        )
 
     def source(self, index: int = 0) -> FetchSource:
-        return self.state.partitions.link(self.state.cluster.image.topics[TOPIC], index).source
+        return self.state.partitions.get_or_create_link(self.state.cluster.image.topics[TOPIC], index).source
 
     async def watch(self, *indexes: int) -> None:
         """Let a reader come and go, so that these sources are live."""
@@ -115,7 +117,7 @@ class Gateway:
         """The offset that is acknowledged."""
         data = apis.PartitionProduceData(index=index, records=records)
         topics = [apis.TopicProduceData(name=NAME, partition_data=[data])]
-        client = Client(self.state, produce, apis.ProduceRequest(acks=-1, timeout_ms=HOUR_MS, topic_data=topics))
+        client = Client(self.state, handle_produce, apis.ProduceRequest(acks=-1, timeout_ms=HOUR_MS, topic_data=topics))
         await until(lambda: client.answers)
         [row] = client.answers[0].responses[0].partition_responses  # type: ignore[attr-defined]
         assert row.error_code == 0, row
@@ -142,7 +144,7 @@ class Gateway:
             topics=[apis.FetchTopic(topic=NAME, partitions=asked)] if asked else [],
             **{"min_bytes": 1, "max_bytes": 1 << 20} | options,
         )
-        return Client(self.state, fetch, request, small=small, connection=connection)
+        return Client(self.state, handle_fetch, request, small=small, connection=connection)
 
     async def end(self, offset: int, index: int = 0) -> int:
         """The high watermark that a fetch at this offset is told."""

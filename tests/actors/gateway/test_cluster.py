@@ -9,7 +9,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.gateway.admin.cluster import describe_cluster, describe_log_dirs
 from logeion.actors.gateway.admin.find_coordinator import find_coordinator
-from logeion.actors.gateway.core.requests import TOGETHER, each
+from logeion.actors.gateway.core.requests import TOGETHER, map_concurrently
 from logeion.actors.gateway.records.admin import delete_records, offset_for_leader_epoch
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.gateway.transactions.producer_ids import init_producer_id
@@ -45,7 +45,7 @@ def test_fenced_brokers_are_told_only_to_those_who_ask() -> None:
 def test_the_leader_of_the_quorum_is_the_controller(tmp_path: Path) -> None:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
-        gateway.apply(0, len(RECORDS), RECORDS, False)
+        gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
         assert gateway.cluster.controller_id == 1, "any node passes requests on"
         gateway.cluster.quorum_leader = 2
         assert gateway.cluster.controller_id == 2
@@ -283,5 +283,5 @@ def test_many_questions_of_one_request_are_asked_a_few_at_a_time() -> None:
         under_way -= 1
         return -item
 
-    assert asyncio.run(each(range(1000), work)) == [-item for item in range(1000)]
+    assert asyncio.run(map_concurrently(range(1000), work)) == [-item for item in range(1000)]
     assert most == TOGETHER

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.records.fetch import fetch
+from logeion.actors.gateway.records.fetch import handle_fetch
 from logeion.actors.gateway.records.list_offsets import list_offsets
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.settings.config import Config
@@ -57,9 +57,9 @@ def in_cluster(tmp_path: Path, body: Body, *, voters: bool = True) -> None:
         names = [f"{node}@127.0.0.1:{node}" for node in (1, 2, 3)] if voters else []
         config = Config(cluster=ClusterSection(voters=names), controller=ControllerSection(session_ms=400))
         gateway = GatewayState(node=1, config=config, data_dir=tmp_path, loop=asyncio.get_running_loop())
-        gateway.apply(0, len(RECORDS), RECORDS, False)
+        gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
         controller = Controller()
-        gateway.cluster.ask_controller = controller.request
+        gateway.cluster.call_controller = controller.request
         await asyncio.wait_for(body(gateway, controller), 10)
         gateway.close()
 
@@ -97,7 +97,7 @@ def test_who_must_be_right_is_confirmed_by_a_question_that_was_asked_after_he_ca
         asked = [asyncio.ensure_future(confirm(5, began=early)) for _ in range(5)]
         await asyncio.sleep(0.05)  # nothing may happen
         assert gateway.cluster.confirmation.confirmed and not any(task.done() for task in asked)
-        gateway.apply(gateway.cluster.applied, gateway.cluster.applied + 1, [], False)
+        gateway.apply_metadata(gateway.cluster.applied, gateway.cluster.applied + 1, [], False)
         assert all(await asyncio.gather(*asked)) and controller.asked == 3
 
     in_cluster(tmp_path, body)
@@ -122,9 +122,9 @@ def test_a_lost_lane_ends_the_lease_and_an_answer_on_its_way_gives_no_new_one(tm
         waiting = asyncio.ensure_future(confirmation.confirm(3, began=before))
         while controller.asked < 2:
             await asyncio.sleep(0)
-        gateway.cluster.controller_connected(None)
+        gateway.cluster.set_controller_lane(None)
         assert not confirmation.confirmed
-        assert await waiting and confirmation.since(before) and not confirmation.confirmed
+        assert await waiting and confirmation.has_held_since(before) and not confirmation.confirmed
         assert await confirmation.confirm(3) and confirmation.confirmed
 
     in_cluster(tmp_path, body)
@@ -149,7 +149,7 @@ def test_what_is_committed_must_be_known_here_first(tmp_path: Path) -> None:
         asked = asyncio.ensure_future(gateway.cluster.confirmation.confirm(5))
         await asyncio.sleep(0.05)  # nothing may happen
         assert not asked.done()
-        gateway.apply(gateway.cluster.applied, gateway.cluster.applied + 1, [], False)
+        gateway.apply_metadata(gateway.cluster.applied, gateway.cluster.applied + 1, [], False)
         assert await asked
 
     in_cluster(tmp_path, body)
@@ -174,8 +174,8 @@ def test_beyond_the_end_of_a_log_is_out_of_range_only_when_it_is_certain_whose_l
     async def body(gateway: GatewayState, controller: Controller) -> None:
         topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        leader = await Leader.of(gateway.partitions.link(topic, 0), state(0))
-        reader = Request(gateway, fetch, fetching(50))
+        leader = await Leader.of(gateway.partitions.get_or_create_link(topic, 0), state(0))
+        reader = Request(gateway, handle_fetch, fetching(50))
         leader.answer(state(10))
         await asyncio.sleep(0.1)  # nothing may happen
         assert reader.answers == [], "perhaps it is an old leader's log"
@@ -211,7 +211,9 @@ def test_a_snapshot_in_the_middle_of_list_offsets_may_bring_a_partition_and_an_e
     world = World()
 
     def answer(topic_id: str, index: int, message: m.Message) -> m.Message:
-        world.image = world.image.restored([*RECORDS, partition(ORDERS, 1, epoch=4), partition(ORDERS, 3, epoch=4)])
+        world.image = world.image.build_from_snapshot(
+            [*RECORDS, partition(ORDERS, 1, epoch=4), partition(ORDERS, 3, epoch=4)]
+        )
         return m.OffsetFound(offset=42)
 
     world.partition = answer

@@ -27,7 +27,7 @@ async def test_a_gateway_that_closes_hangs_up_on_a_client_that_has_not_authentic
     authentication = Authentication(clients, pytest.fail, refused.put_nowait)
     ours, theirs = socket.socketpair()
     with theirs:
-        authentication.take(Mock(), ours, ("127.0.0.1", 1))
+        authentication.start_handshakes(Mock(), ours, ("127.0.0.1", 1))
         authentication.close()
         assert not (await refused.get()).complaint and theirs.recv(1) == b""
 

@@ -10,7 +10,7 @@ from logeion.actors.gateway.port.console_port import ConsolePort
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import socket_path
 from logeion.actors.settings.config import Config
-from logeion.host import short_name
+from logeion.host import short_socket_path
 
 GOOD = msgspec.msgpack.encode(m.ConsoleClient(principal="User:ann", host="here"))
 
@@ -28,7 +28,7 @@ def test_a_bad_greeting_ends_only_its_connection(tmp_path, greeting):
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=loop)
         port = ConsolePort(gateway.cluster, lambda sock, client: (clients.append(client.principal), sock.close()))
         for data in (greeting, GOOD):
-            with short_name(socket_path(tmp_path / "run", m.CONSOLE)) as name:
+            with short_socket_path(socket_path(tmp_path / "run", m.CONSOLE)) as name:
                 reader, writer = await asyncio.open_unix_connection(name)
             writer.write(len(data).to_bytes(4) + data)
             assert await asyncio.wait_for(reader.read(), 5) == b"", failures

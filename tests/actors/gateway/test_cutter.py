@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from logeion.actors.gateway.queues.cutter import DECOMPRESSED_MAX, KEPT_MAX, BatchCutter
 from logeion.actors.messages import FileSpan
-from logeion.actors.queues.batches import joined, mark_sparse
+from logeion.actors.queues.batches import mark_sparse, merge_adjacent_spans
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header, verify_crc
 from logeion.wire.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD
 from logeion.wire.records import Record, build_batch, read_records
@@ -34,7 +34,7 @@ class Stored:
         return bytes(self.data[at : at + size])
 
     def cut(self, *offsets: int, queue: int = 0) -> bytes:
-        return self.cutter.cut(queue, self.span, [(offset, offset, 1) for offset in offsets], self.read)
+        return self.cutter.trim_to_acquired(queue, self.span, [(offset, offset, 1) for offset in offsets], self.read)
 
 
 @settings(max_examples=60)
@@ -52,7 +52,7 @@ def test_a_cut_has_each_acquired_record_unchanged(seed: int, codec: int, append_
         first = chance.randrange(997, 1200)
         ranges = [(first + step, first + step + 3, 1) for step in (0, chance.randrange(4, 40))]
         acquired = {offset for low, high, _ in ranges for offset in range(low, min(high + 1, 1200))}
-        cut = stored.cutter.cut(0, stored.span, ranges, stored.read)
+        cut = stored.cutter.trim_to_acquired(0, stored.span, ranges, stored.read)
         verify_crc(cut, read_header(cut))
         found = read_records(cut, max_bytes=MB)
         sent = acquired | {record.offset for record in found}
@@ -95,7 +95,7 @@ def test_malformed_and_costly_batches_travel_whole() -> None:
 def test_a_batch_outside_the_page_cache_is_cut_once_it_is_loaded() -> None:
     stored = Stored(build_batch(JOBS))
     for _ in range(2):
-        assert stored.cutter.cut(0, stored.span, [(0, 0, 1)], lambda *_: b"") == b"" and stored.cut(0)
+        assert stored.cutter.trim_to_acquired(0, stored.span, [(0, 0, 1)], lambda *_: b"") == b"" and stored.cut(0)
 
 
 def test_more_queues_than_fit_do_not_evict_each_other() -> None:
@@ -127,4 +127,4 @@ def test_one_queue_keeps_only_a_few_batches() -> None:
 )
 def test_only_large_batches_with_few_acquired_records_are_cut(size: int, ranges: list, expected: list) -> None:
     spans = [FileSpan(0, (1, 1), number * size, size, number * 1000, "", 1000) for number in range(2)]
-    assert [(span.size, span.sparse) for span in joined(mark_sparse(spans, ranges), 50 * MB)] == expected
+    assert [(span.size, span.sparse) for span in merge_adjacent_spans(mark_sparse(spans, ranges), 50 * MB)] == expected

@@ -13,11 +13,11 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.gateway.core.requests import Deadline
 from logeion.actors.gateway.dialler import Dialler
-from logeion.actors.gateway.records.fetch import fetch
+from logeion.actors.gateway.records.fetch import handle_fetch
 from logeion.actors.gateway.records.links import Link
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes import kept_lane
-from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
+from logeion.actors.lanes.lane import Lane, LaneListener, set_process_hello, socket_path
 from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
 from logeion.log.disk.files import Files
@@ -37,7 +37,7 @@ def leader(epoch: int) -> m.Hello:
 
 def park(gateway: GatewayState) -> Link:
     """Somebody waits for records, and so needs the leader."""
-    Request(gateway, fetch, fetching(5))
+    Request(gateway, handle_fetch, fetching(5))
     return gateway.partitions.links[ORDERS, 0]
 
 
@@ -47,7 +47,7 @@ def test_a_new_leader_that_node_names_before_the_old_ones_lane_is_gone_is_dialle
         failures: list[dict[str, Any]] = []
         loop.set_exception_handler(lambda _loop, context: failures.append(context))
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=loop)
-        gateway.apply(0, len(RECORDS), RECORDS, False)
+        gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
         dialler = Dialler(gateway, tmp_path)
         path = socket_path(tmp_path, f"partition-{ORDERS}-0")
         opened: list[Lane] = []
@@ -65,14 +65,14 @@ def test_a_new_leader_that_node_names_before_the_old_ones_lane_is_gone_is_dialle
                 await asyncio.sleep(0.005)
 
         park(gateway)
-        introduce(leader(3))
+        set_process_hello(leader(3))
         first = LaneListener(loop, path, on_lane)
-        dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
+        dialler.on_node_message(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
         await asyncio.wait_for(until_epoch(3), 5)
-        introduce(leader(4))
+        set_process_hello(leader(4))
         opened.clear()
         second = LaneListener(loop, path, on_lane)
-        dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
+        dialler.on_node_message(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
         tasks = asyncio.all_tasks() - {asyncio.current_task()}
         await asyncio.wait_for(until_epoch(4), 5)
         await asyncio.wait_for(asyncio.gather(*tasks), 5)
@@ -94,15 +94,15 @@ def test_a_leader_that_node_says_serves_is_dialled_at_once_however_long_the_retr
     async def run() -> None:
         loop = asyncio.get_running_loop()
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=loop)
-        gateway.apply(0, len(RECORDS), RECORDS, False)
+        gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
         dialler = Dialler(gateway, tmp_path)
         link = park(gateway)
-        dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
+        dialler.on_node_message(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
         await asyncio.sleep(0.02)  # nothing may happen
         assert link.lane is None, "nobody listens yet"
-        introduce(leader(4))
+        set_process_hello(leader(4))
         listener = LaneListener(loop, socket_path(tmp_path, f"partition-{ORDERS}-0"), lambda lane: None)
-        dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
+        dialler.on_node_message(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
         while link.lane is None:
             await asyncio.sleep(0.002)
         dialler.close()
@@ -115,14 +115,14 @@ def test_a_leader_that_node_says_serves_is_dialled_at_once_however_long_the_retr
 @pytest.mark.anyio
 async def test_node_hears_once_of_each_missing_leader_for_which_a_client_waits(tmp_path: Path) -> None:
     gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
-    gateway.apply(0, len(RECORDS), RECORDS, False)
+    gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
     told: list[Any] = []
     gateway.cluster.tell_node = told.append
     dialler = Dialler(gateway, tmp_path)
-    park(gateway).need()
+    park(gateway).ensure_connecting()
     assert told == [m.PartitionWanted(topic_id=ORDERS, partition=0)]
-    dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
-    dialler.node_said(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
+    dialler.on_node_message(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
+    dialler.on_node_message(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
     assert told == [told[0]] * 2
     dialler.close()
     gateway.close()
@@ -141,14 +141,14 @@ class Silent:
 def test_a_controller_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path) -> None:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
-        asked = asyncio.ensure_future(gateway.cluster.ask_controller(m.Ping(), 5))
+        asked = asyncio.ensure_future(gateway.cluster.call_controller(m.Ping(), 5))
         await asyncio.sleep(0)
-        gateway.cluster.controller_connected(Silent())  # type: ignore[arg-type]
-        gateway.cluster.controller_connected(None)
+        gateway.cluster.set_controller_lane(Silent())  # type: ignore[arg-type]
+        gateway.cluster.set_controller_lane(None)
         for _ in range(5):
             await asyncio.sleep(0)
         assert not asked.done()
-        gateway.cluster.controller_connected(Silent())  # type: ignore[arg-type]
+        gateway.cluster.set_controller_lane(Silent())  # type: ignore[arg-type]
         assert await asked == m.Refused(code=0, reason="reached")
         gateway.close()
 
@@ -159,20 +159,20 @@ def test_a_controller_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: 
 def test_a_leader_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path) -> None:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
-        gateway.apply(0, len(RECORDS), RECORDS, False)
+        gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
         topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        link = gateway.partitions.link(topic, 0)
-        asked = asyncio.ensure_future(gateway.partitions.ask_partition(ORDERS, 0, lambda epoch: m.Ping(), 600))
+        link = gateway.partitions.get_or_create_link(topic, 0)
+        asked = asyncio.ensure_future(gateway.partitions.call_partition_leader(ORDERS, 0, lambda epoch: m.Ping(), 600))
         await asyncio.sleep(0)
         link.lane = Silent()  # type: ignore[assignment]
-        gateway.partitions.changed([link.key])
+        gateway.partitions.notify_changed([link.key])
         link.lane = None
         for _ in range(5):
             await asyncio.sleep(0)
         assert not asked.done()
         link.lane = Silent()  # type: ignore[assignment]
-        gateway.partitions.changed([link.key])
+        gateway.partitions.notify_changed([link.key])
         assert await asked == m.Refused(code=0, reason="reached")
         gateway.close()
 
@@ -184,10 +184,10 @@ def test_a_group_index_that_comes_and_goes_at_once_is_waited_for_again(tmp_path:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
         groups = gateway.groups
-        asked = asyncio.ensure_future(groups.ask_index((INTERNAL, 0), m.ListGroups(), m.GroupsListed, Deadline(0.2)))
+        asked = asyncio.ensure_future(groups.query_index((INTERNAL, 0), m.ListGroups(), m.GroupsListed, Deadline(0.2)))
         await asyncio.sleep(0)
-        groups.node_said(m.IndexRunning(topic_id=INTERNAL, partition=0, epoch=3, incarnation=5))
-        groups.node_said(m.IndexStopped(topic_id=INTERNAL, partition=0, incarnation=5))
+        groups.on_node_message(m.IndexRunning(topic_id=INTERNAL, partition=0, epoch=3, incarnation=5))
+        groups.on_node_message(m.IndexStopped(topic_id=INTERNAL, partition=0, incarnation=5))
         with pytest.raises(CoordinatorLoadInProgressError):
             await asked
         gateway.close()
@@ -201,7 +201,7 @@ def test_a_snapshot_that_leads_back_is_not_taken_and_its_lane_ends(tmp_path: Pat
     async def run() -> None:
         loop = asyncio.get_running_loop()
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=loop)
-        gateway.apply(0, len(RECORDS), RECORDS, False)
+        gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
         dialler = Dialler(gateway, tmp_path)
         over: list[str] = []
 
@@ -211,7 +211,7 @@ def test_a_snapshot_that_leads_back_is_not_taken_and_its_lane_ends(tmp_path: Pat
             )
             lane.on_closed = lambda lane, reason: over.append(reason)
 
-        introduce(m.Hello(actor="controller/1", kind="controller", node=1, pid=os.getpid()))
+        set_process_hello(m.Hello(actor="controller/1", kind="controller", node=1, pid=os.getpid()))
         controller = LaneListener(loop, socket_path(tmp_path, "controller"), on_lane)
         dialler.start()
         async with asyncio.timeout(5):
@@ -231,13 +231,13 @@ class OnDemand:
     def __init__(self, folder: Path) -> None:
         loop = asyncio.get_running_loop()
         self.gateway = GatewayState(node=1, config=Config(), data_dir=folder, loop=loop)
-        self.gateway.apply(0, len(RECORDS), RECORDS, False)
+        self.gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
         self.dialler = Dialler(self.gateway, folder)
         self.lanes: list[Lane] = []
         self.heard: list[m.AnyMessage] = []
-        introduce(leader(3))
+        set_process_hello(leader(3))
         self.listener = LaneListener(loop, socket_path(folder, f"partition-{ORDERS}-0"), self._on_lane)
-        self.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
+        self.dialler.on_node_message(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
 
     def _on_lane(self, lane: Lane) -> None:
         self.lanes.append(lane)
@@ -258,7 +258,7 @@ class OnDemand:
     def link(self) -> Link:
         topic = self.gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        return self.gateway.partitions.link(topic, 0)
+        return self.gateway.partitions.get_or_create_link(topic, 0)
 
     def close(self) -> None:
         self.dialler.close()
@@ -279,10 +279,12 @@ def on_demand(folder: Path, body: Callable[[OnDemand], Awaitable[None]]) -> None
 
 def test_a_leader_that_nothing_needs_runs_and_has_no_lane(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
-        assert world.gateway.cluster.running(ORDERS, 0) and not world.gateway.cluster.running(ORDERS, 1)
-        assert await world.gateway.cluster.wait_running([ORDERS], 0)
-        assert not world.gateway.partitions.links and not world.dialler._pool.in_use
-        found = await world.gateway.partitions.ask_partition(
+        assert world.gateway.cluster.is_leader_running(ORDERS, 0) and not world.gateway.cluster.is_leader_running(
+            ORDERS, 1
+        )
+        assert await world.gateway.cluster.wait_leaders_running([ORDERS], 0)
+        assert not world.gateway.partitions.links and not world.dialler._pool.active_keys
+        found = await world.gateway.partitions.call_partition_leader(
             ORDERS, 0, lambda epoch: m.Watch(epoch=epoch, offset=-1), 5
         )
         assert found == state(7) and len(world.lanes) == 1
@@ -304,7 +306,7 @@ def test_batches_wait_in_order_while_their_leader_is_dialled(tmp_path: Path, ack
 
 def test_a_fetch_that_cannot_wait_is_told_the_state_of_a_leader_that_was_never_needed(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
-        reader = Request(world.gateway, fetch, fetching(7, wait_ms=0))
+        reader = Request(world.gateway, handle_fetch, fetching(7, wait_ms=0))
         await until(lambda: reader.answers)
         [row] = reader.answers[0].responses[0].partitions
         assert (row.error_code, row.high_watermark) == (0, 7)
@@ -317,12 +319,12 @@ def test_the_state_file_is_believed_from_the_epoch_on_that_node_has_named(tmp_pa
         Path(world.link.source.view.directory).mkdir()
         told = StateFile(Files(), world.link.source.view.directory)
         told.write(state(100, epoch=2))
-        assert not world.link.source.look(), "a leader before a restart of the host wrote it"
+        assert not world.link.source.refresh_from_state_file(), "a leader before a restart of the host wrote it"
         assert world.link.source.state is None
         told.write(state(5, epoch=3))
-        assert world.link.source.look() and world.link.source.state == state(5)
-        world.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
-        assert not world.link.source.look()
+        assert world.link.source.refresh_from_state_file() and world.link.source.state == state(5)
+        world.dialler.on_node_message(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
+        assert not world.link.source.refresh_from_state_file()
         assert not world.lanes
         told.close()
 
@@ -332,11 +334,15 @@ def test_the_state_file_is_believed_from_the_epoch_on_that_node_has_named(tmp_pa
 def test_who_waits_for_a_leader_that_ends_while_it_is_dialled_gets_the_next_one(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
         request, told = producing(world.gateway, producer_id=7), list[bool]()
-        world.link.source.refresh(told.append)
-        world.dialler.node_said(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
-        assert told == [False] and not world.gateway.cluster.running(ORDERS, 0) and not world.dialler._pool.in_use
-        introduce(leader(4))
-        world.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
+        world.link.source.request_leader_state(told.append)
+        world.dialler.on_node_message(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
+        assert (
+            told == [False]
+            and not world.gateway.cluster.is_leader_running(ORDERS, 0)
+            and not world.dialler._pool.active_keys
+        )
+        set_process_hello(leader(4))
+        world.dialler.on_node_message(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
         await until(lambda: request.answers)
         assert produced(request) == [0] and [append.epoch for append in world.appends] == [4]
 
@@ -345,13 +351,13 @@ def test_who_waits_for_a_leader_that_ends_while_it_is_dialled_gets_the_next_one(
 
 def test_the_error_of_an_offline_partition_keeps_no_earlier_request(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
-        world.dialler.node_said(
+        world.dialler.on_node_message(
             m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3, cause="its disk", code=Code.KAFKA_STORAGE_ERROR)
         )
         depths = set()
         for _ in range(3):
             with pytest.raises(KafkaError, match="its disk") as raised:
-                await world.gateway.partitions.ask_partition(ORDERS, 0, lambda epoch: m.Ping(), 5.0)
+                await world.gateway.partitions.call_partition_leader(ORDERS, 0, lambda epoch: m.Ping(), 5.0)
             depths.add(len(raised.traceback))
         assert len(depths) == 1
 
@@ -361,12 +367,12 @@ def test_the_error_of_an_offline_partition_keeps_no_earlier_request(tmp_path: Pa
 def test_a_partition_is_offline_until_node_names_a_leader_again(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
         gateway = world.gateway
-        world.dialler.node_said(
+        world.dialler.on_node_message(
             m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3, cause="its disk", code=Code.KAFKA_STORAGE_ERROR)
         )
-        shown = gateway.cluster.shown
-        assert gateway.cluster.offline(ORDERS, 0) and produced(producing(gateway)) == [56]
-        world.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
-        assert not gateway.cluster.offline(ORDERS, 0) and gateway.cluster.shown != shown
+        shown = gateway.cluster.metadata_cache_key
+        assert gateway.cluster.is_offline(ORDERS, 0) and produced(producing(gateway)) == [56]
+        world.dialler.on_node_message(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
+        assert not gateway.cluster.is_offline(ORDERS, 0) and gateway.cluster.metadata_cache_key != shown
 
     on_demand(tmp_path, body)

@@ -25,7 +25,7 @@ class LateNode(World):
         self.system.dial = self.dial
         self.suspicion = self
 
-    def changed(self) -> None:
+    def notify_changed(self) -> None:
         pass
 
     def tell_node(self, wish: m.EnsureCoordinator) -> None:
@@ -33,7 +33,7 @@ class LateNode(World):
 
     def name_coordinator(self) -> None:
         running = m.CoordinatorRunning(group="g", topic_id=INTERNAL, partition=0, epoch=3, incarnation=self.named)
-        self.groups.node_said(running)
+        self.groups.on_node_message(running)
 
     async def dial(self, path):
         self.dials += 1
@@ -51,7 +51,9 @@ def test_dials_pause_until_node_names_the_next_coordinator(listens: bool) -> Non
     async def run() -> None:
         world = LateNode(listens)
         requests = [m.ListGroups(after=str(number)) for number in range(5)]
-        answers = asyncio.gather(*(world.groups.ask("g", request, m.GroupsListed, 1.0) for request in requests))
+        answers = asyncio.gather(
+            *(world.groups.call_coordinator("g", request, m.GroupsListed, 1.0) for request in requests)
+        )
         await asyncio.wait([answers], timeout=routing.REDIAL_S * 2.5)
         assert world.dials == 3 and not answers.done()
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.gateway.records.fetch import fetch
+from logeion.actors.gateway.records.fetch import handle_fetch
 from logeion.actors.gateway.records.held_batches import Held
-from logeion.actors.gateway.records.produce import produce
+from logeion.actors.gateway.records.produce import handle_produce
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneClosed, LaneTimeout
 from logeion.actors.settings.config import Config
@@ -40,7 +40,7 @@ def fetching(offset: int, *, wait_ms: int = 60_000) -> FetchRequest:
 def producing(gateway: GatewayState, *, acks: int = -1, timeout_ms: int = 15_000, **header: int) -> Request:
     batch = PartitionProduceData(index=0, records=bytes(build_batch([Record(0, 1_000, None, b"value", [])], **header)))
     topics = [TopicProduceData(name="orders", partition_data=[batch])]
-    return Request(gateway, produce, ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=topics))
+    return Request(gateway, handle_produce, ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=topics))
 
 
 def produced(request: Request) -> list[int]:
@@ -51,16 +51,16 @@ def produced(request: Request) -> list[int]:
 async def world(tmp_path: Path) -> tuple[GatewayState, Leader]:
     """A gateway that knows of a leader whose log was empty when last heard of."""
     gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
-    gateway.apply(0, len(RECORDS), RECORDS, False)
+    gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
     topic = gateway.cluster.image.topic_by_id(ORDERS)
     assert topic is not None
-    return gateway, await Leader.of(gateway.partitions.link(topic, 0), state(0))
+    return gateway, await Leader.of(gateway.partitions.get_or_create_link(topic, 0), state(0))
 
 
 def test_an_offset_past_what_is_known_is_out_of_range_once_the_leader_has_said_so(tmp_path: Path) -> None:
     async def run() -> None:
         gateway, leader = await world(tmp_path)
-        reader = Request(gateway, fetch, fetching(500))
+        reader = Request(gateway, handle_fetch, fetching(500))
         assert reader.answers == []
         leader.answer(state(100))
         assert reader.answers[0].responses[0].partitions[0].error_code == OUT_OF_RANGE
@@ -74,7 +74,7 @@ def test_a_leader_that_dies_over_the_question_does_not_put_the_consumers_offset_
     async def run() -> None:
         for failure in (LaneClosed("killed"), LaneTimeout("hung")):
             gateway, leader = await world(tmp_path)
-            reader = Request(gateway, fetch, fetching(500))
+            reader = Request(gateway, handle_fetch, fetching(500))
             # A lane that closes tells those who asked before it tells the link.
             leader.answer(failure)
             assert reader.answers == []
@@ -87,7 +87,7 @@ def test_a_leader_that_dies_over_the_question_does_not_put_the_consumers_offset_
 def test_a_fetch_that_does_not_wait_is_answered_though_the_leader_does_not(tmp_path: Path) -> None:
     async def run() -> None:
         gateway, leader = await world(tmp_path)
-        reader = Request(gateway, fetch, fetching(500, wait_ms=0))
+        reader = Request(gateway, handle_fetch, fetching(500, wait_ms=0))
         leader.answer(LaneTimeout("hung"))
         assert [partition.error_code for partition in reader.answers[0].responses[0].partitions] == [0]
         gateway.close()
@@ -101,7 +101,7 @@ def test_a_batch_that_expires_may_make_its_client_speak_to_another_partition(tmp
     async def run() -> None:
         gateway, leader = await world(tmp_path)
         link = gateway.partitions.links[ORDERS, 0]
-        link.disconnected(leader.lane)
+        link.on_disconnected(leader.lane)
         topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
         failed: list[KafkaError] = []
@@ -109,12 +109,12 @@ def test_a_batch_that_expires_may_make_its_client_speak_to_another_partition(tmp
         class Part:
             """What waits behind it in its connection is started as soon as it is answered."""
 
-            def failed(self, error: KafkaError) -> None:
+            def on_append_failed(self, error: KafkaError) -> None:
                 failed.append(error)
-                gateway.partitions.link(topic, 1)
+                gateway.partitions.get_or_create_link(topic, 1)
 
-        link.submit(Held(Part(), True, -1, 0))  # type: ignore[arg-type]
-        gateway.partitions.timers._fire()
+        link.submit_batch(Held(Part(), True, -1, 0))  # type: ignore[arg-type]
+        gateway.partitions.timers._on_timer()
         assert [error.code for error in failed] == [Code.NOT_LEADER_OR_FOLLOWER]
         assert (ORDERS, 1) in gateway.partitions.links
         gateway.close()

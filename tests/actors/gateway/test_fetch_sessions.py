@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from logeion.actors.gateway.records.fetch_sessions import EVICTION_MS, HIGHEST, NAME_MAX, Sessions, Visit
 from logeion.actors.gateway.records.wait_lists import WaitList
 from logeion.wire import apis, errors
-from logeion.wire.quick_fetch import Fetch, Fetched, FetchedPartition, FetchedTopic, fetch_of
+from logeion.wire.quick_fetch import Fetch, Fetched, FetchedPartition, FetchedTopic, convert_fetch_request
 
 Place = tuple[str, int]
 LATER = EVICTION_MS + 1
@@ -36,13 +36,13 @@ def request(
         ],
         forgotten_topics_data=[apis.ForgottenTopic(**{name: topic}, partitions=[number]) for topic, number in forget],
     )
-    return fetch_of(decoded, 13 if by_id else 12)
+    return convert_fetch_request(decoded, 13 if by_id else 12)
 
 
 def visited(sessions: Sessions, asked: Fetch, by_id: bool, now_ms: int) -> Visit:
     """The visit as the first attempt of its fetch finds it."""
-    visit = sessions.visit(asked, by_id, now_ms)
-    visit.renew(0)
+    visit = sessions.begin_fetch(asked, by_id, now_ms)
+    visit.refresh_due_partitions(0)
     return visit
 
 
@@ -62,7 +62,7 @@ def served(visit: Visit, log: dict[Place, FetchedPartition], now_ms: int = 0) ->
             topic.partitions.append(result := result_of(asked.partition, known.high_watermark, known.log_start_offset))
             result.error_code = known.error_code
             result.records = b"r" if asked.fetch_offset < known.high_watermark else b""
-    visit.settle(response, now_ms)
+    visit.finalize_response(response, now_ms)
     return response
 
 
@@ -213,19 +213,22 @@ def asleep(sessions: Sessions, *places: Place) -> tuple[int, Visit, dict[Place, 
     """A session whose partitions all sleep: its id, the fetch that waits, and the wait lists."""
     number = opened(sessions, *places)
     visit, wait_lists = visited(sessions, request((number, 1), {}), False, 0), {place: WaitList() for place in places}
-    assert all(visit.sleeps(place[0], result, wait_lists[place]) for place, result in log_of(*places).items())
+    assert all(
+        visit.park_partition_if_unchanged(place[0], result, wait_lists[place])
+        for place, result in log_of(*places).items()
+    )
     return number, visit, wait_lists
 
 
 def to_read(visit: Visit, version: int = 0) -> list[Place]:
-    visit.renew(version)
+    visit.refresh_due_partitions(version)
     return [(name, fetched.partition) for name, wanted in visit.topics for fetched in wanted]
 
 
 def test_a_partition_sleeps_until_its_source_wakes_it_and_the_fetch_that_waits_is_told() -> None:
     _, visit, wait_lists = asleep(Sessions(numbers()), A, B, C)
     told: list[None] = []
-    visit.attend(told.append)
+    visit.set_wake_callback(told.append)
     assert to_read(visit) == [] and not visit.empty
     [(session, note)] = wait_lists[B].items()
     session.wake(note)
@@ -237,13 +240,13 @@ def test_a_partition_does_not_sleep_before_the_client_knows_its_offsets(news: st
     sessions, result, wait_list = Sessions(numbers()), log_of(A)[A], WaitList()
     visit = visited(sessions, request((opened(sessions, A), 1), {}), False, 0)
     setattr(result, news, 5)
-    assert not visit.sleeps("a", result, wait_list) and not wait_list and to_read(visit) == [A]
+    assert not visit.park_partition_if_unchanged("a", result, wait_list) and not wait_list and to_read(visit) == [A]
 
 
 def test_a_sleeping_partition_that_the_client_names_or_forgets_leaves_its_wait_list() -> None:
     sessions = Sessions(numbers())
     number, _, wait_lists = asleep(sessions, A, B, C)
-    assert to_read(sessions.visit(request((number, 2), {A: 3}, (B,)), False, 0)) == [A]
+    assert to_read(sessions.begin_fetch(request((number, 2), {A: 3}, (B,)), False, 0)) == [A]
     assert [place for place, wait_list in wait_lists.items() if wait_list] == [C] and sessions.partitions == 2
 
 
@@ -251,7 +254,7 @@ def test_a_sleeping_partition_that_the_client_names_or_forgets_leaves_its_wait_l
 def test_all_partitions_wake_when_what_they_were_judged_by_is_over(version: int) -> None:
     _, visit, wait_lists = asleep(Sessions(numbers()), A, B, C)
     told: list[None] = []
-    visit.attend(told.append)
+    visit.set_wake_callback(told.append)
     [(session, note)] = wait_lists[B].items()
     session.wake(note)
     assert to_read(visit, version) == [B, A, C] and not any(wait_lists.values())
@@ -262,17 +265,17 @@ def test_an_evicted_session_leaves_its_wait_lists_and_takes_none_again() -> None
     sessions = Sessions(numbers(), slots=1)
     _, visit, wait_lists = asleep(sessions, A, B)
     told: list[None] = []
-    visit.attend(told.append)
+    visit.set_wake_callback(told.append)
     assert opened(sessions, C, now_ms=LATER)
     assert told and to_read(visit) == [A, B]
-    assert not visit.sleeps("a", log_of(A)[A], wait_lists[A]) and not any(wait_lists.values())
+    assert not visit.park_partition_if_unchanged("a", log_of(A)[A], wait_lists[A]) and not any(wait_lists.values())
 
 
 def test_a_fetch_that_a_newer_one_has_replaced_puts_nothing_to_sleep() -> None:
     sessions = Sessions(numbers())
     number = opened(sessions, A)
     old, new = (visited(sessions, request((number, epoch), {}), False, 0) for epoch in (1, 2))
-    assert not old.sleeps("a", log_of(A)[A], WaitList()) and to_read(new) == [A]
+    assert not old.park_partition_if_unchanged("a", log_of(A)[A], WaitList()) and to_read(new) == [A]
 
 
 # What a client does next: (what happens to the log, what it wants of a partition).
@@ -310,7 +313,7 @@ def test_who_reads_in_a_session_knows_what_he_would_know_without_one(
         if then in ("begin", "lose"):
             # "lose": the broker has forgotten it.
             if then == "lose" and session[1]:
-                sessions._end(session[0])
+                sessions._close_session(session[0])
                 with pytest.raises(errors.FetchSessionIdNotFoundError):
                     visited(sessions, request(session, {}), False, 0)
             # Whatever there was ends with the full fetch that names it.

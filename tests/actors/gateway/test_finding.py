@@ -29,7 +29,7 @@ def play(folder: Path, known: int, scene: Scene, config: Config = CLUSTER) -> No
 
     async def run() -> None:
         gateway = GatewayState(node=1, config=config, data_dir=folder, loop=asyncio.get_running_loop())
-        gateway.apply(0, known, RECORDS[:known], False)
+        gateway.apply_metadata(0, known, RECORDS[:known], False)
         await scene(gateway)
         gateway.close()
 
@@ -37,13 +37,13 @@ def play(folder: Path, known: int, scene: Scene, config: Config = CLUSTER) -> No
 
 
 def hear(gateway: GatewayState, *records: Any) -> None:
-    gateway.apply(gateway.cluster.applied, gateway.cluster.applied + len(records), list(records), False)
+    gateway.apply_metadata(gateway.cluster.applied, gateway.cluster.applied + len(records), list(records), False)
 
 
 def test_a_client_waits_while_its_groups_partition_has_no_leader(tmp_path: Path) -> None:
     async def scene(gateway: GatewayState) -> None:
         hear(gateway, partition(INTERNAL, 0, leader=-1, epoch=4))
-        asking = asyncio.create_task(gateway.groups.find("g", Deadline(10)))
+        asking = asyncio.create_task(gateway.groups.find_coordinator("g", Deadline(10)))
         await asyncio.sleep(0)
         assert not asking.done()
         hear(gateway, partition(INTERNAL, 0, leader=2, epoch=5))
@@ -58,7 +58,7 @@ def test_a_client_is_not_held_for_ever(tmp_path: Path, monkeypatch: pytest.Monke
     async def scene(gateway: GatewayState) -> None:
         hear(gateway, partition(INTERNAL, 0, leader=-1, epoch=4))
         with pytest.raises(CoordinatorNotAvailableError, match="has no leader"):
-            await gateway.groups.find("g", Deadline(10))
+            await gateway.groups.find_coordinator("g", Deadline(10))
 
     play(tmp_path, len(RECORDS), scene)
 
@@ -80,8 +80,8 @@ def test_the_first_client_of_all_waits_while_the_cluster_starts(
                 results=[m.TopicResult(name=OFFSETS_TOPIC, topic_id=INTERNAL)], committed=gateway.cluster.applied
             )
 
-        monkeypatch.setattr(gateway.cluster, "ask_controller", controller)
-        assert await gateway.groups.find("g", Deadline(10)) == 2
+        monkeypatch.setattr(gateway.cluster, "call_controller", controller)
+        assert await gateway.groups.find_coordinator("g", Deadline(10)) == 2
         assert not refusals
 
     play(tmp_path, before, scene)
@@ -103,10 +103,10 @@ def test_a_node_that_is_alone_says_at_once_that_it_coordinates_and_has_the_topic
             hear(gateway, RECORDS[before], partition(INTERNAL, 0, leader=1))
             return m.TopicsChanged(results=[m.TopicResult(name=OFFSETS_TOPIC, topic_id=INTERNAL)], committed=0)
 
-        monkeypatch.setattr(gateway.cluster, "ask_controller", controller)
-        assert await gateway.groups.find("g", Deadline(10)) == 1
+        monkeypatch.setattr(gateway.cluster, "call_controller", controller)
+        assert await gateway.groups.find_coordinator("g", Deadline(10)) == 1
         await asyncio.wait_for(asked.wait(), 10)
-        next_question = asyncio.create_task(gateway.groups.home("g", Deadline(10)))
+        next_question = asyncio.create_task(gateway.groups.local_partition_for("g", Deadline(10)))
         answer.set()
         assert await next_question == (INTERNAL, 0)
 

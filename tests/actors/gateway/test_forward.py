@@ -20,7 +20,7 @@ from logeion.actors.gateway.port.connection import Connection
 from logeion.actors.gateway.records.held_batches import Held, HeldBatches
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.cluster_port import HostPort
-from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
+from logeion.actors.lanes.lane import Lane, LaneListener, set_process_hello, socket_path
 from logeion.actors.messages import Advanced, AnyMessage, Append, Appended, Hello, PartitionRunning, Refused, Watch
 from logeion.actors.metadata.image import BrokerChanged
 from logeion.actors.settings.config import Config
@@ -60,7 +60,7 @@ class Leader:
         self.start()
 
     def start(self) -> None:
-        introduce(
+        set_process_hello(
             Hello(
                 actor="partition/orders-0",
                 kind="partition",
@@ -159,7 +159,7 @@ class World:
         self.gateway = GatewayState(node=1, config=config, data_dir=self.here, loop=self.loop)
         host, port = self.port.addresses[0]
         second = broker_record(2, host="other", port=9093, cluster_host=host, cluster_port=port)
-        self.gateway.apply(0, len(RECORDS), RECORDS, False)
+        self.gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
         self.say(second, BrokerChanged(node=2, broker_epoch=2, fenced=False))
         self.dialler = Dialler(self.gateway, self.here)
         self.clients: list[Client] = []
@@ -167,7 +167,7 @@ class World:
 
     def say(self, *records: Any) -> None:
         """The controller commits this."""
-        self.gateway.apply(
+        self.gateway.apply_metadata(
             self.gateway.cluster.applied, self.gateway.cluster.applied + len(records), list(records), False
         )
 
@@ -178,11 +178,11 @@ class World:
         leader = Leader(run_dir, epoch, answers=answers)
         self.leaders.append(leader)
         if run_dir == self.here:
-            self.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=epoch))
+            self.dialler.on_node_message(PartitionRunning(topic_id=ORDERS, partition=0, epoch=epoch))
             topic = self.gateway.cluster.image.topic_by_id(ORDERS)
             assert topic is not None
-            link = self.gateway.partitions.link(topic, 0)
-            link.need()
+            link = self.gateway.partitions.get_or_create_link(topic, 0)
+            link.ensure_connecting()
             await until(lambda: link.lane is not None and link.epoch == epoch)
         return leader
 
@@ -469,10 +469,13 @@ def test_an_old_leader_that_still_runs_here_is_not_dialled(in_world: Any) -> Non
 def test_only_what_a_log_would_recognise_moves_to_another_host() -> None:
     held_batches: HeldBatches[str] = HeldBatches()
     sent = [Held(name, idempotent, -1, 1_000) for name, idempotent in (("a", True), ("b", False))]
-    assert held_batches.serving() == [] and [held_batches.submit(item) for item in sent] == [True, True]
-    held_batches.lost(1)
+    assert held_batches.resume_sending() == [] and [held_batches.try_mark_in_flight(item) for item in sent] == [
+        True,
+        True,
+    ]
+    held_batches.on_leader_lost(1)
     for name, idempotent in (("c", False), ("d", True)):
-        held_batches.keep(Held(name, idempotent, -1, 1_000), 2)
-    assert [held.work for held in held_batches.moved(3)] == ["c"]
+        held_batches.hold_new_batch(Held(name, idempotent, -1, 1_000), 2)
+    assert [held.work for held in held_batches.on_leader_moved(3)] == ["c"]
     assert not held_batches.empty
-    assert [held.work for held in held_batches.serving()] == ["a", "d"]
+    assert [held.work for held in held_batches.resume_sending()] == ["a", "d"]

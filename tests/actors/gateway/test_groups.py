@@ -40,7 +40,7 @@ class Coordinators:
         self.tokens = itertools.count(1)
         self.refusal: errors.KafkaError | None = None
 
-    async def ask(self, group: str, message: Any, expected: type[Any], timeout_s: float) -> Any:
+    async def call_coordinator(self, group: str, message: Any, expected: type[Any], timeout_s: float) -> Any:
         assert timeout_s > 0
         if self.refusal is not None:
             raise self.refusal
@@ -55,18 +55,20 @@ class Coordinators:
         assert isinstance(reply, expected)
         return reply
 
-    async def ask_reader(self, group: str, message: Any, expected: type[Any], deadline: Deadline) -> Any:
-        reply = await self.ask(group, message, expected, deadline.left)
+    async def query_coordinator_or_index(
+        self, group: str, message: Any, expected: type[Any], deadline: Deadline
+    ) -> Any:
+        reply = await self.call_coordinator(group, message, expected, deadline.remaining_s)
         if not self.machines[group].exists:
             del self.machines[group]
         return reply
 
-    async def positions(self, message: m.FetchOffsets, deadline: Deadline) -> m.OffsetsFetched:
-        ask = self.ask_reader(message.group, message, m.OffsetsFetched, deadline)
+    async def fetch_committed_offsets(self, message: m.FetchOffsets, deadline: Deadline) -> m.OffsetsFetched:
+        ask = self.query_coordinator_or_index(message.group, message, m.OffsetsFetched, deadline)
         return cast(m.OffsetsFetched, await ask)
 
-    async def ask_all(self, message: m.ListGroups, deadline: Deadline) -> list[m.GroupEntry]:
-        return [machine.entry() for machine in self.machines.values()]
+    async def list_local_groups(self, message: m.ListGroups, deadline: Deadline) -> list[m.GroupEntry]:
+        return [machine.list_entry() for machine in self.machines.values()]
 
 
 class GroupWorld(World):
@@ -189,8 +191,10 @@ async def offset_across_a_new_epoch(leader: int, seconds: float) -> int:
         world.image.apply_all([partition_record(INTERNAL, 0, [1, 2], leader=leader, leader_epoch=4, partition_epoch=2)])
         return m.OffsetsFetched(offsets=[m.OffsetToCommit(topic="orders", partition=0, offset=offsets.pop())])
 
-    with patch.object(world.groups, "ask_reader", read):
-        return (await world.groups.positions(m.FetchOffsets(group="g"), Deadline(seconds))).offsets[0].offset
+    with patch.object(world.groups, "query_coordinator_or_index", read):
+        return (
+            (await world.groups.fetch_committed_offsets(m.FetchOffsets(group="g"), Deadline(seconds))).offsets[0].offset
+        )
 
 
 def test_offsets_are_read_again_if_this_node_leads_their_partition_in_a_new_epoch() -> None:
@@ -214,7 +218,7 @@ def test_a_late_read_of_offsets_sends_the_client_away_only_if_the_node_may_be_cu
     world.confirmation = AsyncMock(confirmed=False, confirm=AsyncMock(return_value=confirmed))
     lane.request.side_effect = LaneTimeout("no answer")
     request = apis.OffsetFetchRequest(groups=[apis.OffsetFetchRequestGroup(group_id="g", topics=None)])
-    with patch.object(world.groups, "_lane", return_value=lane):
+    with patch.object(world.groups, "_get_or_dial_lane", return_value=lane):
         answer, _ = asyncio.run(world.ask(offset_fetch, 9, 9, request))
     assert answer.groups[0].error_code == error.code
 

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from logeion.actors.gateway.records.slices import last_gap
+from logeion.actors.gateway.records.slices import trailing_gap_batch
 from logeion.log.disk import gaps
 from logeion.log.disk.files import Files
 from logeion.log.disk.store import Store
@@ -13,10 +13,10 @@ from tests.actors.gateway.test_fetch import state
 
 def test_only_an_allowed_gap_is_passed_and_no_open_transaction(tmp_path):
     view, at_end = LogView(str(tmp_path)), replace(state(5), segment=5)
-    assert not last_gap(view, at_end, 2, False), "a missing segment"
-    gaps.allow(Store(Files(), str(tmp_path)), 9, 9)
-    assert read_header(last_gap(view, at_end, 2, False)).next_offset == 5
-    assert not last_gap(view, state(5), 2, False), "a short segment"
+    assert not trailing_gap_batch(view, at_end, 2, False), "a missing segment"
+    gaps.allow_below(Store(Files(), str(tmp_path)), 9, 9)
+    assert read_header(trailing_gap_batch(view, at_end, 2, False)).next_offset == 5
+    assert not trailing_gap_batch(view, state(5), 2, False), "a short segment"
     held = replace(state(9), segment=5, unstable_from=5, stable_segment=5)
-    assert read_header(last_gap(view, held, 2, True)).next_offset == 5
-    assert not last_gap(view, held, 5, True)
+    assert read_header(trailing_gap_batch(view, held, 2, True)).next_offset == 5
+    assert not trailing_gap_batch(view, held, 5, True)

@@ -24,18 +24,18 @@ def test_whoever_waits_for_room_is_called_once_when_there_is_some() -> None:
     load = Load(100, Mock())
     called: list[str] = []
     a, b = (lambda: called.append("a")), (lambda: called.append("b"))
-    load.add(60)
+    load.add_request_bytes(60)
     assert not load.full
-    load.add(60)
+    load.add_request_bytes(60)
     assert load.full
-    load.wait(a)
-    load.wait(a)
-    load.wait(b)
-    load.forget(b)
-    load.less(10)
+    load.add_waiter(a)
+    load.add_waiter(a)
+    load.add_waiter(b)
+    load.remove_waiter(b)
+    load.release_request_bytes(10)
     assert called == []
-    load.less(50)
-    load.less(60)
+    load.release_request_bytes(50)
+    load.release_request_bytes(60)
     assert called == ["a"] and load.bytes == 0
 
 
@@ -44,12 +44,12 @@ def test_a_frame_says_once_that_it_is_not_needed_any_more() -> None:
     ended: list[int] = []
     frame = Frame(memoryview(bytearray(b"scratch")), None)
     frame.retain()
-    frame.owner = SimpleNamespace(frame_ended=lambda: ended.append(1))
+    frame.owner = SimpleNamespace(on_frame_released=lambda: ended.append(1))
     frame.retain()
     frame.release()
     assert ended == []
     frame.release()
-    frame.handed_over()
+    frame.free_unless_retained()
     assert ended == [1]
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.gateway.admin.metadata_cache import ENTRIES, MetadataCache
-from logeion.actors.gateway.admin.topics_metadata import describe_topic_partitions, metadata
+from logeion.actors.gateway.admin.topics_metadata import describe_topic_partitions, handle_metadata
 from logeion.actors.metadata.image import BrokerChanged, TopicCreated
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.sections import TopicsSection
@@ -19,7 +19,7 @@ from tests.harness.error_codes import Code
 
 
 def ask(world: World, version: int, request: apis.MetadataRequest) -> tuple[Any, Any]:
-    return asyncio.run(world.ask(metadata, 3, version, request))
+    return asyncio.run(world.ask(handle_metadata, 3, version, request))
 
 
 def named(*names: str, **more: Any) -> apis.MetadataRequest:
@@ -187,19 +187,19 @@ def test_kept_answers_bear_the_correlation_id_of_their_request() -> None:
     store = MetadataCache()
     header = RequestHeader(api_key=3, api_version=9, correlation_id=1, client_id=None, body_at=0)
     [kept] = encode_response(header, apis.MetadataResponse(cluster_id="c"))
-    store.keep("now", "all?", [kept])
-    [again] = store.find("now", "all?", 77) or [b""]
+    store.put("now", "all?", [kept])
+    [again] = store.get("now", "all?", 77) or [b""]
     assert isinstance(kept, bytearray) and isinstance(again, bytearray)
     assert again[4:8] == (77).to_bytes(4, "big") and again[8:] == kept[8:]
-    assert store.find("later", "all?", 77) is None and store.find("now", "none?", 77) is None
+    assert store.get("later", "all?", 77) is None and store.get("now", "none?", 77) is None
 
 
 def test_no_more_answers_are_kept_than_fit() -> None:
     store = MetadataCache()
     header = RequestHeader(api_key=3, api_version=9, correlation_id=1, client_id=None, body_at=0)
     for at in range(ENTRIES + 1):
-        store.keep("now", at, encode_response(header, apis.MetadataResponse()))
-    assert store.find("now", 0, 1) is None and store.find("now", ENTRIES, 1) is not None
+        store.put("now", at, encode_response(header, apis.MetadataResponse()))
+    assert store.get("now", 0, 1) is None and store.get("now", ENTRIES, 1) is not None
 
 
 def pages(world: World, version: int, request: apis.DescribeTopicPartitionsRequest) -> list[Any]:

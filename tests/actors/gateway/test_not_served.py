@@ -11,7 +11,7 @@ import pytest
 from logeion.actors.gateway.access import acls
 from logeion.actors.gateway.admin.cluster import alter_replica_log_dirs
 from logeion.actors.gateway.port import reauthentication, telemetry
-from logeion.actors.gateway.port.wrong_protocol import HTTP, PROXY, TLS, recognise
+from logeion.actors.gateway.port.wrong_protocol import HTTP, PROXY, TLS, detect_foreign_protocol
 from logeion.actors.runtime.output.log_limit import LogLimit
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World
@@ -82,10 +82,10 @@ def test_a_replica_is_in_the_one_directory_or_nowhere() -> None:
 
 
 def test_who_speaks_tls_or_http_is_recognised_by_the_first_bytes() -> None:
-    assert recognise(bytes.fromhex("16030102")) is TLS
-    assert recognise(b"GET ") is HTTP and recognise(b"POST") is HTTP
-    assert recognise(b"PROXY TCP4 ") is recognise(b"\r\n\r\n\0\r\nQUIT\n") is PROXY
-    assert recognise(bytes.fromhex("7fffffff")) is None and recognise(b"") is None
+    assert detect_foreign_protocol(bytes.fromhex("16030102")) is TLS
+    assert detect_foreign_protocol(b"GET ") is HTTP and detect_foreign_protocol(b"POST") is HTTP
+    assert detect_foreign_protocol(b"PROXY TCP4 ") is detect_foreign_protocol(b"\r\n\r\n\0\r\nQUIT\n") is PROXY
+    assert detect_foreign_protocol(bytes.fromhex("7fffffff")) is None and detect_foreign_protocol(b"") is None
     length = int(HTTP.answer.split(b"Content-Length: ")[1].split()[0])
     assert len(HTTP.answer.split(b"\r\n\r\n", 1)[1]) == length
 
@@ -93,10 +93,14 @@ def test_who_speaks_tls_or_http_is_recognised_by_the_first_bytes() -> None:
 def test_a_client_that_tries_again_and_again_fills_no_log() -> None:
     now = [0.0]
     limit = LogLimit(lambda: now[0])
-    assert [limit.due("a", "old: 1"), limit.due("b", "old: 1"), limit.due("a", "old: 2")] == [True, True, False]
-    assert limit.due("a", "TLS: it is")
+    assert [limit.should_log("a", "old: 1"), limit.should_log("b", "old: 1"), limit.should_log("a", "old: 2")] == [
+        True,
+        True,
+        False,
+    ]
+    assert limit.should_log("a", "TLS: it is")
     now[0] = LogLimit.EVERY_S
-    assert limit.due("a", "old: 1")
+    assert limit.should_log("a", "old: 1")
     for number in range(LogLimit.MOST * 2):
-        assert limit.due(str(number), "old: 1")
+        assert limit.should_log(str(number), "old: 1")
     assert len(limit._at) == LogLimit.MOST

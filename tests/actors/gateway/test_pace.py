@@ -67,13 +67,13 @@ def test_no_turn_has_a_line_for_each_element(
     async def run(path: tuple[str, ...]) -> int:
         config = Config(acls=AclsSection(enabled=True, allow_if_no_acl=allowed))
         gateway = GatewayState(node=1, config=config, data_dir=tmp_path, loop=asyncio.get_running_loop())
-        gateway.apply(0, len(RECORDS), RECORDS, False)
-        gateway.cluster.ask_controller = AsyncMock(side_effect=RefusedError(42, "no"))
+        gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
+        gateway.cluster.call_controller = AsyncMock(side_effect=RefusedError(42, "no"))
 
         async def elsewhere(*arguments: object) -> None:
             raise NotCoordinatorError
 
-        gateway.groups.home = gateway.groups.ask_all = elsewhere
+        gateway.groups.local_partition_for = gateway.groups.list_local_groups = elsewhere
         client, header = Client(), RequestHeader(api.key, version_of(api), 1, "c", 0)
         client.rights = Permissions(gateway.cluster.access, "User:u", client.peer[0])
         exchange = SimpleNamespace(connection=client, header=header)
@@ -89,7 +89,7 @@ async def test_a_large_fetch_is_read_in_steps(tmp_path: Path) -> None:
     gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
     topic, answers = FetchTopic(partitions=[FetchPartition()] * ELEMENTS), []
     request = FetchRequest(session_id=5, session_epoch=1, topics=[topic])
-    exchange = SimpleNamespace(header=RequestHeader(1, 12, 1, "c", 0), answer=answers.append)
+    exchange = SimpleNamespace(header=RequestHeader(1, 12, 1, "c", 0), send_response=answers.append)
     assert await longest_turn(gateway.clients.handlers[1].in_steps(exchange, request)) < ELEMENTS
     assert [answer.error_code for answer in answers] == [FetchSessionIdNotFoundError.code]
     gateway.close()
@@ -108,11 +108,11 @@ async def test_the_controller_gets_many_topics_in_pieces_and_the_results_keep_th
     world.controller, names = decide, [*map(str, range(1_000))]
     message = m.DeleteTopics(names=names[:600], topic_ids=names[600:])
     deadline = requests.Deadline(5)
-    reply, _ = await requests.ask_in_pieces(world, message, ["names", "topic_ids"], m.TopicsChanged, deadline)
+    reply, _ = await requests.commit_in_chunks(world, message, ["names", "topic_ids"], m.TopicsChanged, deadline)
     assert [result.name for result in reply.results] == names and max(sizes) == requests.PIECE
 
 
 @pytest.mark.asyncio
 async def test_what_a_request_names_many_times_is_read_once() -> None:
     read = AsyncMock(side_effect=str.upper)
-    assert await requests.each_once("abab", read) == [*"ABAB"] and read.call_count == 2
+    assert await requests.map_deduplicated("abab", read) == [*"ABAB"] and read.call_count == 2

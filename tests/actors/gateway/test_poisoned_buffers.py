@@ -18,7 +18,7 @@ from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.port.connection import Connection
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.buffers import Pool, pool
-from logeion.actors.lanes.lane import introduce, socket_path
+from logeion.actors.lanes.lane import set_process_hello, socket_path
 from logeion.actors.messages import Hello, PartitionRunning
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.settings.config import Config
@@ -28,7 +28,7 @@ from logeion.log.log import Log
 from logeion.wire.apis import PartitionProduceData, ProduceRequest, TopicProduceData
 from logeion.wire.batch import read_header, verify_crc
 from logeion.wire.codec import decode_response, encode_request
-from logeion.wire.records import Record, batch_records, build_batch
+from logeion.wire.records import Record, build_batch, decode_batch_records
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
 from tests.harness.async_polling import until
 from tests.harness.worker_parts import syncs_of
@@ -79,11 +79,11 @@ class Node:
         hello = Hello(
             actor="partition/orders-0", kind="partition", node=1, pid=1, topic_id=ORDERS, partition=0, epoch=3
         )
-        introduce(hello)
+        set_process_hello(hello)
         # A batch whose lane was cut is held until its sync has returned, however slow the disk is.
         config = Config(gateway=GatewaySection(failover_wait_ms=60_000))
         self.gateway = GatewayState(node=1, config=config, data_dir=data_dir, loop=self.loop)
-        self.gateway.apply(0, len(RECORDS), RECORDS, False)
+        self.gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
         self.leader = LeaderService(
             self.gateway.cluster.system,
             log=Log.open(data_dir / "orders-0", LogConfig(), now_ms=0, topic_id=ORDERS),
@@ -93,10 +93,10 @@ class Node:
             syncs=syncs_of(self.gateway.cluster.system),
         )
         self.dialler = Dialler(self.gateway, data_dir)
-        self.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
+        self.dialler.on_node_message(PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
         topic = self.gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        self.gateway.partitions.link(topic, 0).need()
+        self.gateway.partitions.get_or_create_link(topic, 0).ensure_connecting()
         self.connections = 0
         self._server = socket.create_server(("127.0.0.1", 0))
         self.address = self._server.getsockname()
@@ -165,10 +165,10 @@ def contents(log: Log) -> dict[int, list[int]]:
     """Producer -> the numbers of its batches in the order of the log; every one is checked, byte for byte."""
     found: dict[int, list[int]] = {}
     for segment in log.segments.values():
-        for position, header in segment.walk(0):
+        for position, header in segment.walk_batches(0):
             data = memoryview(segment.read(position, header.size))
             verify_crc(data, read_header(data))
-            (record,) = batch_records(data, header, max_bytes=1 << 24)
+            (record,) = decode_batch_records(data, header, max_bytes=1 << 24)
             assert record.value == value(header.producer_id, header.base_sequence)
             found.setdefault(header.producer_id, []).append(header.base_sequence)
     return found
@@ -228,8 +228,8 @@ def test_a_batch_whose_client_left_while_it_waited_in_the_lane_is_written_whole(
 def test_what_is_given_back_is_overwritten_when_that_is_asked_for() -> None:
     pool = Pool()
     pool.poisons = True
-    buffer = pool.take(100_000)
+    buffer = pool.acquire(100_000)
     view = buffer[:5]
     view[:] = b"bytes"
-    pool.give(buffer)
+    pool.release(buffer)
     assert bytes(view) == b"\xdb" * 5

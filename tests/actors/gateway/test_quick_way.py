@@ -249,7 +249,7 @@ def test_no_request_takes_the_route_of_a_deleted_topic(tmp_path: Path) -> None:
 def test_a_request_that_waits_holds_no_more_memory_than_is_counted(tmp_path: Path) -> None:
     async def body(node: Node, gateway: Gateway) -> None:
         await gateway.produce()
-        gateway.source().link.held_batches.hold()
+        gateway.source().link.held_batches.pause_sending()
         clients, load = [Client(gateway) for _ in range(20)], gateway.state.clients.load
         request = produce_of({0: batch(bytes(60_000))})
         tracemalloc.start()

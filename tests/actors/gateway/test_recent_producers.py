@@ -9,7 +9,7 @@ from logeion.console.producers import LISTED_MAX, RECENT_S, merge_producers
 
 
 def write(producers: RecentProducers, client_id: str, now: float, topic: str = "t", records: int = 5) -> None:
-    producers.note_batch(topic, client_id, "User:ada", "127.0.0.7", records, 100 * records, float(now))
+    producers.record_batch(topic, client_id, "User:ada", "127.0.0.7", records, 100 * records, float(now))
 
 
 def test_a_rate_follows_the_producer_and_the_row_expires() -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.gateway.records.admin import TRIMS, delete_records
-from logeion.actors.gateway.records.produce import WINDOW, produce_in_steps
+from logeion.actors.gateway.records.produce import WINDOW, handle_large_produce
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneTimeout
 from logeion.actors.settings.config import Config
@@ -23,7 +23,7 @@ from tests.actors.partition.test_leader import running
 
 def gateway_in(directory: Path) -> Any:
     gateway = GatewayState(node=1, config=Config(), data_dir=directory, loop=asyncio.get_running_loop())
-    gateway.apply(0, len(RECORDS), RECORDS, False)
+    gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
     return gateway
 
 
@@ -44,13 +44,13 @@ async def test_a_large_produce_sends_all_batches_in_time(tmp_path: Path) -> None
 
     def submit(held: Any) -> None:
         sent.append(gateway.cluster.loop.time())
-        gateway.cluster.loop.call_later(0.08, held.work.call.part_done)
+        gateway.cluster.loop.call_later(0.08, held.work.call.on_part_done)
 
-    gateway.partitions.link = Mock(return_value=Mock(submit=submit, key=("", 0)))
+    gateway.partitions.get_or_create_link = Mock(return_value=Mock(submit_batch=submit, key=("", 0)))
     batches = [apis.PartitionProduceData(index=0, records=b"batch")] * 3_000
     topics = [apis.TopicProduceData(name="orders", partition_data=batches)]
     request = apis.ProduceRequest(acks=-1, timeout_ms=2_000, topic_data=topics)
-    await by_turns(produce_in_steps(gateway.partitions, Mock(header=Mock(api_version=9)), request))
+    await by_turns(handle_large_produce(gateway.partitions, Mock(header=Mock(api_version=9)), request))
     assert len(sent) == 3_000 and sent.count(sent[0]) == WINDOW and sent[-1] < 1.2
 
 
@@ -66,7 +66,7 @@ async def test_delete_records_goes_past_stalled_leaders(tmp_path: Path) -> None:
             raise LaneTimeout("no answer")
         return m.LogTrimmed(low_watermark=1)
 
-    gateway.partitions.ask_partition = ask_partition
+    gateway.partitions.call_partition_leader = ask_partition
     parts = [apis.DeleteRecordsPartition(partition_index=0, offset=number) for number in range(30)]
     topics = [apis.DeleteRecordsTopic(name="orders", partitions=parts)]
     request = apis.DeleteRecordsRequest(topics=topics, timeout_ms=1_000)

@@ -83,7 +83,7 @@ def test_records_are_seen_before_the_gateway_knows_that_its_lane_has_closed(tmp_
     async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
         await reads.watch()
         reads.source().link.lane.on_closed = lambda *_: None  # type: ignore[union-attr]
-        node.leaders[0].publisher.gateways[0].close()
+        node.leaders[0].publisher.gateway_lanes[0].close()
         for offset in range(3):
             assert await reads.end(offset) == offset
             await writes.produce()
@@ -118,7 +118,7 @@ def test_a_bell_that_has_failed_is_not_believed(tmp_path: Path) -> None:
         await reads.watch()
         reads.hold_notices()
         (node.run_dir / bell.NAME).write_bytes(b"")
-        with mock.patch.object(bell.Ringer, "ring"):
+        with mock.patch.object(bell.Ringer, "notify_gateways"):
             for offset in range(3):
                 await writes.produce()
                 assert await reads.end(offset) == offset + 1
@@ -132,7 +132,7 @@ def test_a_new_leaders_record_is_seen_before_the_old_leaders_end_is_known(tmp_pa
         reads.source().link.lane.on_closed = lambda *_: None  # type: ignore[union-attr]
         node.leaders[0].close()
         node.leaders[0] = node.lead(0, EPOCH + 1)
-        writes.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
+        writes.dialler.on_node_message(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
         for offset in range(3):
             await writes.produce()
             assert await reads.end(offset) == offset + 1
@@ -167,7 +167,10 @@ def test_each_fetch_sees_all_that_a_busy_leader_has_acknowledged(
             for _ in range(more):
                 end = await gateway.produce() + 1
             [row] = await gateway.fetch({0: 0}, wait_ms=wait_ms).rows()
-            assert (row.high_watermark, row.records) == (end, node.written()) and gateway.source().deferred
+            assert (row.high_watermark, row.records) == (
+                end,
+                node.written(),
+            ) and gateway.source().is_state_file_deferred
 
     on_node(tmp_path, body)
 
@@ -200,7 +203,7 @@ def test_a_record_of_another_lane_is_seen_after_the_file_was_deferred(tmp_path: 
         reads.hold_notices()
         if lane_closes:
             reads.source().link.lane.on_closed = lambda *_: None
-            node.leaders[0].publisher.gateways[0].close()
+            node.leaders[0].publisher.gateway_lanes[0].close()
             await until(lambda: not node.leaders[0].publisher.deferred)
         assert await reads.end(end) == end
         node.gateways.append(other := Gateway(node, 9))
@@ -217,9 +220,9 @@ def test_a_record_of_another_lane_is_seen_after_the_file_was_deferred(tmp_path: 
 def test_a_busy_leader_does_not_rest_and_leaves_a_file_that_tells_all(tmp_path: Path) -> None:
     async def body(node: Node, gateway: Gateway) -> None:
         end, leader = await make_busy(node, gateway), node.leaders.pop(0)
-        assert not leader.rest() and not leader.rest()
+        assert not leader.close_files_if_idle() and not leader.close_files_if_idle()
         leader.close()
-        assert (tmp_path / f"{NAME}-0" / "leader-state").read_bytes() == leader_state.encode(leader._state())
+        assert (tmp_path / f"{NAME}-0" / "leader-state").read_bytes() == leader_state.encode(leader._log_state())
         assert (await gateway.fetch({0: end - 1}).rows())[0].records == node.written()[-len(batch()) :]
 
     on_node(tmp_path, body)
@@ -234,7 +237,7 @@ def test_the_only_replica_tells_no_older_watermark_after_a_crash_while_busy(tmp_
             node.leaders[0].close(clean=False)
         with mock.patch.object(LogSyncer, "sync"):
             leader = node.leaders[0] = node.lead(0, EPOCH + 1)
-        gateway.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
+        gateway.dialler.on_node_message(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
         assert leader.log.high_watermark < end and await gateway.end(0) == -1
         reader = gateway.fetch({0: 0}, wait_ms=HOUR_MS)
         await until(lambda: gateway.state.partitions.parked_fetches)
@@ -250,7 +253,7 @@ def test_a_reader_that_keeps_up_renews_its_watch_before_the_end(tmp_path: Path) 
     async def body(node: Node, gateway: Gateway) -> None:
         await gateway.watch()
         await make_busy(node, gateway)
-        with mock.patch.object(gateway.source(), "unsubscribed") as ended:
+        with mock.patch.object(gateway.source(), "on_unsubscribed") as ended:
             for _ in range(WATCH_NOTICES + 8):
                 offset = await gateway.produce()
                 if offset % 16 == 0:
@@ -346,7 +349,7 @@ def test_one_of_two_gateways_leaves_to_the_files_what_its_tail_cannot_take(tmp_p
             node.leaders[0].close()
             node.leaders[0] = node.lead(0, EPOCH + 1)
             for gateway in node.gateways:
-                gateway.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
+                gateway.dialler.on_node_message(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
         await writes.produce(batch(bytes(tails.REFILL_MAX if event == "large batch" else 1)))
         if event == "lost file":
             next((tmp_path / f"{NAME}-0").glob("*.log")).unlink()
@@ -365,7 +368,7 @@ def test_deleted_records_are_not_served_from_the_tail(tmp_path: Path) -> None:
     async def body(node: Node, gateway: Gateway) -> None:
         await gateway.watch()
         await gateway.produce()
-        await gateway.state.partitions.ask_partition(TOPIC, 0, lambda epoch: TrimLog(epoch=epoch, offset=1), 60)
+        await gateway.state.partitions.call_partition_leader(TOPIC, 0, lambda epoch: TrimLog(epoch=epoch, offset=1), 60)
         [row] = await gateway.fetch({0: 0}).rows()
         assert row.error_code == errors.OffsetOutOfRangeError.code and not row.records
 
@@ -376,7 +379,9 @@ def test_an_unconfirmed_node_sends_records_but_tells_no_end(tmp_path: Path) -> N
     async def body(node: Node, gateway: Gateway) -> None:
         await gateway.watch(0, 1)
         await gateway.produce()
-        confirmation = Mock(confirmed=False, since=lambda began: False, confirm=mock.AsyncMock(return_value=False))
+        confirmation = Mock(
+            confirmed=False, has_held_since=lambda began: False, confirm=mock.AsyncMock(return_value=False)
+        )
         confirmation.soon.return_value, confirmation.is_fresh.return_value = True, False
         gateway.state.cluster.confirmation = confirmation
         rows = await gateway.fetch({0: 0, 1: 0}).rows()
@@ -385,7 +390,7 @@ def test_an_unconfirmed_node_sends_records_but_tells_no_end(tmp_path: Path) -> N
         assert (beyond.error_code, beyond.high_watermark) == (0, -1)
         assert confirmation.confirm.await_count == 2, "once for each fetch"
 
-        confirmation.confirmed, confirmation.since = True, lambda began: True
+        confirmation.confirmed, confirmation.has_held_since = True, lambda began: True
         [beyond] = await gateway.fetch({0: 9}).rows()
         assert beyond.error_code == 0, "an earlier confirmation resets no reader"
 
@@ -399,7 +404,7 @@ def test_a_client_that_leaves_while_its_records_come_from_the_disk_is_not_answer
     async def body(node: Node, reads: Gateway) -> None:
         await reads.produce()
         reads.files.is_cached = Mock(return_value=False)
-        load = reads.state.partitions.cold.load = Mock()
+        load = reads.state.partitions.cold.load_into_page_cache = Mock()
         client = reads.fetch({0: 0})
         await until(lambda: load.called)
         client.leave()
@@ -466,7 +471,7 @@ def test_a_fetch_that_waits_gets_the_first_record_of_the_next_leader(tmp_path: P
         node.leaders[0].close()
         node.leaders[0] = node.lead(0, EPOCH + 1)
         for gateway in node.gateways:
-            gateway.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
+            gateway.dialler.on_node_message(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
         await writes.produce()
         assert (await reader.rows())[0].records == node.written()
 
@@ -514,7 +519,9 @@ def test_within_a_session_only_the_partitions_that_changed_are_read(tmp_path: Pa
         await gateway.watch(*range(10))
         number = await session(gateway, *range(10))
         assert await gateway.fetch({}, session=(number, 1)).rows() == []
-        with mock.patch.object(fetch._Reading, "_read", autospec=True, side_effect=fetch._Reading._read) as read:
+        with mock.patch.object(
+            fetch._Reading, "_read_partition", autospec=True, side_effect=fetch._Reading._read_partition
+        ) as read:
             assert await gateway.fetch({}, session=(number, 2)).rows() == [] and not read.called
             await gateway.produce(index=4)
             [row] = await gateway.fetch({}, session=(number, 3)).rows()
@@ -534,7 +541,7 @@ def test_a_sleeping_partition_tells_a_record_of_another_gateway_although_its_not
         assert await reads.fetch({}, session=(number, 1)).rows() == [] and reads.source().waiters
         await writes.produce()
         if file_was_read:
-            assert reads.source().look()  # as TxnOffsetCommit does
+            assert reads.source().refresh_from_state_file()  # as TxnOffsetCommit does
         assert [row.records for row in await reads.fetch({}, session=(number, 2)).rows()] == [node.written()]
 
     on_node(tmp_path, body, gateways=2)
@@ -545,7 +552,9 @@ def test_a_sleeping_partition_is_refused_once_its_right_is_gone(tmp_path: Path) 
         await gateway.watch()
         number = await session(gateway, 0)
         assert await gateway.fetch({}, session=(number, 1)).rows() == [] and gateway.source().waiters
-        gateway.state.cluster.access = mock.Mock(denial=lambda *_: errors.TopicAuthorizationFailedError("no"))
+        gateway.state.cluster.access = mock.Mock(
+            authorization_error=lambda *_: errors.TopicAuthorizationFailedError("no")
+        )
         gateway.apply(AclChanged(acl=Acl(2, 3, NAME, "User:a", "*", 3, 3), removed=True))
         [row] = await gateway.fetch({}, session=(number, 2)).rows()
         assert row.error_code == errors.TopicAuthorizationFailedError.code

@@ -47,7 +47,7 @@ def test_bytes_of_a_segment_are_taken_up_to_the_first_gap_or_damage() -> None:
     backwards = second[:23] + b"\xff" * 4 + second[27:]
     for rest in (second, first, third, backwards, bytes(100), *(second[:size] for size in range(len(second)))):
         tail = Tail()
-        Tails(lambda *_: None, 16 << 20).add_read(tail, 1, 5, first + rest)
+        Tails(lambda *_: None, 16 << 20).add_segment_bytes(tail, 1, 5, first + rest)
         assert tail.batches == ([first, second] if rest == second else [first])
 
 

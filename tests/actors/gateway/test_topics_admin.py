@@ -10,7 +10,7 @@ from logeion.actors import messages as m
 from logeion.actors.controller.machine import ControllerMachine
 from logeion.actors.controller.topics import Defaults
 from logeion.actors.gateway.admin.topics import create_partitions, create_topics, delete_topics
-from logeion.actors.gateway.core.requests import Deadline, ask_through
+from logeion.actors.gateway.core.requests import Deadline, call_controller_with_retry
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
 from logeion.actors.metadata.image import BrokerChanged
 from logeion.wire.apis import (
@@ -297,14 +297,14 @@ def test_a_creation_is_repeated_while_the_controller_waits_for_nodes_of_a_cluste
     refusals = [8, 8, 41]
 
     class Starting:
-        async def ask_controller(self, message: m.Message, timeout_s: float) -> m.Message:
+        async def call_controller(self, message: m.Message, timeout_s: float) -> m.Message:
             if refusals:
                 raise RefusedError(refusals.pop(0), "2 of 3 voters have registered yet")
             return m.TopicsChanged(results=[], committed=7)
 
     async def asked() -> bool:
         message = m.CreateTopics(topics=[m.TopicToCreate(name="new")])
-        reply, again = await ask_through(cast(Any, Starting()), message, m.TopicsChanged, Deadline(5.0))
+        reply, again = await call_controller_with_retry(cast(Any, Starting()), message, m.TopicsChanged, Deadline(5.0))
         assert reply.committed == 7
         return again
 

@@ -5,7 +5,14 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from logeion.actors.gateway.records.visibility import Action, Freshness, Leadership, Question, Watermark, decide
+from logeion.actors.gateway.records.visibility import (
+    Action,
+    Freshness,
+    Leadership,
+    Question,
+    Watermark,
+    decide_fetch_action,
+)
 from logeion.actors.messages import Advanced
 
 EPOCH = 3
@@ -37,14 +44,16 @@ log         31  CHECKED  ANSWERED    CONFIRMED    OUT_OF_RANGE   SHOWN
 @pytest.mark.parametrize("case", [line.split() for line in CASES.strip().splitlines()], ids=" ".join)
 def test_the_decision(case):
     state, offset, freshness, question, leadership, action, watermark = case
-    found = decide(STATES[state], int(offset), EPOCH, Freshness[freshness], Question[question], Leadership[leadership])
+    found = decide_fetch_action(
+        STATES[state], int(offset), EPOCH, Freshness[freshness], Question[question], Leadership[leadership]
+    )
     assert found == (Action[action], Watermark[watermark])
 
 
 def test_no_combination_tells_more_than_is_certain_or_asks_in_vain():
     for case in product(STATES.values(), OFFSETS, [EPOCH], Freshness, Question, Leadership):
         state, offset, _, freshness, question, leadership = case
-        action, watermark = decide(*case)
+        action, watermark = decide_fetch_action(*case)
         may_send = state is not None and freshness is not Freshness.BEHIND
         assert (action is Action.SEND_RECORDS) == (may_send and 10 <= offset < 20), case
         if action is Action.OUT_OF_RANGE and offset >= 10:

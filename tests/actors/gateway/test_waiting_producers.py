@@ -24,7 +24,7 @@ def test_waiting_producers_leave_room_for_large_requests_to_another_partition(
 
     async def body(node: Node, gateway: Gateway) -> None:
         await gateway.produce()
-        gateway.source().link.held_batches.hold()
+        gateway.source().link.held_batches.pause_sending()
         load, waits = gateway.state.clients.load, gateway.state.cluster.limit_reports.waits
         load.limit = 16_000_000
         monkeypatch.setattr(intake, "requests", load)
@@ -50,15 +50,15 @@ def test_small_requests_pass_a_full_memory_until_the_reserve_is_full_too(tmp_pat
         await gateway.produce()
         load, waits = gateway.state.clients.load, gateway.state.cluster.limit_reports.waits
         load.limit = 80_000
-        assert not load.add(10 * load.limit)
+        assert not load.add_request_bytes(10 * load.limit)
         reader = Client(gateway)
         for _ in range(3):
             assert node.written() in await reader.ask(FETCH, 13, fetch_of())
         assert not waits
-        assert load.add(10_000)
+        assert load.add_request_bytes(10_000)
         await reader.ask(FETCH, 13, fetch_of())
         assert len(waits) == 1
-        load.less(10_000, True)
+        load.release_request_bytes(10_000, True)
         assert node.written() in await reader.ask(FETCH, 13, fetch_of())
         assert not waits
         reader.close()

@@ -1,8 +1,8 @@
 """Dials a cluster port without a ``System``."""
 
 from logeion.actors.lanes.cluster_port import connect_host
-from logeion.actors.lanes.lane import lane_over
+from logeion.actors.lanes.lane import open_lane_on_socket
 
 
 async def dial_host(loop, host, port, target, *, secret):
-    return await lane_over(loop, await connect_host(loop, host, port, target, secret=secret))
+    return await open_lane_on_socket(loop, await connect_host(loop, host, port, target, secret=secret))

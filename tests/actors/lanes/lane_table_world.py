@@ -105,7 +105,7 @@ def run(folder: Path, body: Body, limit_s: float = 20) -> None:
         await until(lambda: len(os.listdir("/proc/self/fd")) <= before)
 
     before = lanes._myself
-    lanes.introduce(hello("plain/1"))
+    lanes.set_process_hello(hello("plain/1"))
     try:
         waiting_clock.run(bounded(), limit_s + 20)
     finally:

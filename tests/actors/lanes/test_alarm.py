@@ -16,7 +16,7 @@ def test_an_alarm_that_is_due_goes_off_although_it_is_moved_in_every_turn(step_s
         loop, rung = asyncio.get_running_loop(), []
         alarm, due = Alarm(loop, lambda: rung.append(True)), loop.time() - 1
         for turn in range(5):
-            alarm.move(due + turn * step_s)
+            alarm.reschedule(due + turn * step_s)
             await asyncio.sleep(0)
         assert rung
 
@@ -28,7 +28,7 @@ def test_an_alarm_that_is_not_due_moves_either_way_and_ends():
         loop = asyncio.get_running_loop()
         alarm, now = Alarm(loop, pytest.fail), loop.time()
         for at in (now + 2_000, now + 3_000, now + 1_000, None):
-            alarm.move(at)
+            alarm.reschedule(at)
             assert alarm.at == (at or math.inf)
 
     asyncio.run(run())

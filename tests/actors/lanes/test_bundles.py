@@ -136,7 +136,7 @@ def test_parts_that_do_not_add_up_end_the_connection(tmp_path: Path, sizes: list
 
 def test_a_large_acknowledgement_is_no_part_so_that_no_bundle_outgrows_a_frame() -> None:
     small, large = (Acknowledge(member="a", ranges=[(1, size, bytes(size))]) for size in (500, PART_MAX))
-    assert [NextBundle().add(1, 1, message, ()) for message in (small, large)] == [True, False]
+    assert [NextBundle().try_add(1, 1, message, ()) for message in (small, large)] == [True, False]
 
 
 async def at_home(world: World) -> tuple[Lane, list[int]]:

@@ -124,7 +124,7 @@ async def greeted(host: Host) -> tuple[socket.socket, bytes]:
     data = b""
     while len(data) < handshake.GREETING_SIZE:
         data += await host.loop.sock_recv(sock, handshake.GREETING_SIZE - len(data))
-    return sock, handshake.read_greeting(data)
+    return sock, handshake.parse_challenge(data)
 
 
 # What works -------------------------------------------------------------------------------------------------------
@@ -215,7 +215,7 @@ async def test_an_actor_that_takes_its_time_gets_all_of_them(host: Host) -> None
     host.loop.remove_reader(host.actor._acceptor._inbox._sock.fileno())
     dialling = [asyncio.ensure_future(host.dial()) for _ in range(30)]
     await until(lambda: len(host.port._passing) >= 15)
-    host.loop.add_reader(host.actor._acceptor._inbox._sock.fileno(), host.actor._acceptor._inbox._receive)
+    host.loop.add_reader(host.actor._acceptor._inbox._sock.fileno(), host.actor._acceptor._inbox._receive_socket)
     for lane in await asyncio.gather(*dialling):
         assert await lane.request(Ping(), timeout_s=5) == Pong()
         lane.close()
@@ -244,9 +244,9 @@ async def test_a_port_that_does_not_prove_itself_is_not_talked_to(host: Host) ->
     async def impostor(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         nonlocal heard
         nonce = os.urandom(32)
-        writer.write(handshake.greeting(nonce))
+        writer.write(handshake.build_challenge(nonce))
         claim = await reader.readexactly(handshake.CLAIM_HEAD + len("target"))
-        writer.write(handshake.answer(b"a secret of its own", nonce, claim[:32], b"target"))
+        writer.write(handshake.build_server_reply(b"a secret of its own", nonce, claim[:32], b"target"))
         heard = await reader.read()
         writer.close()
         done.set()
@@ -297,14 +297,14 @@ def test_a_port_that_says_nothing_is_given_up(tmp_path: Path, monkeypatch: pytes
 async def test_a_recorded_handshake_opens_nothing(host: Host) -> None:
     """Also not when it is played again as it was, byte for byte, nor with another target, nor reflected."""
     sock, nonce = await greeted(host)
-    claim = handshake.claim(SECRET, nonce, os.urandom(32), "target")
+    claim = handshake.build_client_proof(SECRET, nonce, os.urandom(32), "target")
     await host.loop.sock_sendall(sock, claim)
     first = await host.loop.sock_recv(sock, handshake.ANSWER_HEAD)
     assert len(first) == handshake.ANSWER_HEAD
     sock.close()
     assert len(host.actor.lanes) <= 1
 
-    retargeted = handshake.claim(SECRET, nonce, os.urandom(32), "target")[:-6] + b"source"
+    retargeted = handshake.build_client_proof(SECRET, nonce, os.urandom(32), "target")[:-6] + b"source"
     reflected = nonce + first[: handshake.MAC_SIZE] + b"\x06target"
     for replay in (claim, retargeted, reflected):
         sock, fresh = await greeted(host)
@@ -332,7 +332,7 @@ def test_a_target_is_ids_only(tmp_path: Path, target: str) -> None:
         if 0 < len(name) <= handshake.TARGET_MAX:
             sock, nonce = await greeted(host)
             mine = os.urandom(32)
-            mac = handshake._mac(SECRET, b"dialler", nonce, mine, name)
+            mac = handshake._compute_hmac(SECRET, b"dialler", nonce, mine, name)
             await host.loop.sock_sendall(sock, mine + mac + bytes([len(name)]) + name)
             assert await read_to_end(sock) == b""
             sock.close()
@@ -387,7 +387,7 @@ def test_without_the_secret_no_actor_hears_a_byte(tmp_path: Path, data: bytes) -
 def test_a_truncated_handshake_ends(tmp_path: Path, size: int) -> None:
     async def body(host: Host) -> None:
         sock, nonce = await greeted(host)
-        await host.loop.sock_sendall(sock, handshake.claim(SECRET, nonce, os.urandom(32), "target")[:size])
+        await host.loop.sock_sendall(sock, handshake.build_client_proof(SECRET, nonce, os.urandom(32), "target")[:size])
         sock.shutdown(socket.SHUT_WR)
         assert await read_to_end(sock) == b""
         sock.close()
@@ -402,16 +402,16 @@ def test_a_slow_handshake_works_and_one_too_slow_is_cut_off(tmp_path: Path, monk
     async def body(host: Host) -> None:
         sock, nonce = await greeted(host)
         mine = os.urandom(32)
-        for byte in handshake.claim(SECRET, nonce, mine, "target"):
+        for byte in handshake.build_client_proof(SECRET, nonce, mine, "target"):
             await host.loop.sock_sendall(sock, bytes([byte]))
             await asyncio.sleep(0)
         answer = await host.loop.sock_recv(sock, handshake.ANSWER_HEAD)
-        assert handshake.read_answer(SECRET, nonce, mine, "target", answer) == (handshake.OK, "")
+        assert handshake.verify_server_reply(SECRET, nonce, mine, "target", answer) == (handshake.OK, "")
         sock.close()
 
         monkeypatch.setattr(cluster_port, "HANDSHAKE_S", 0.05)
         sock, nonce = await greeted(host)
-        await host.loop.sock_sendall(sock, handshake.claim(SECRET, nonce, mine, "target")[:-1])
+        await host.loop.sock_sendall(sock, handshake.build_client_proof(SECRET, nonce, mine, "target")[:-1])
         assert await read_to_end(sock) == b""
         sock.close()
         assert host.strangers == 0

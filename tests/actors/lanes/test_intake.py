@@ -19,9 +19,9 @@ class Clients:
 
     def begin(self, size: int, frames: int = 1) -> Mock:
         stream = Mock(loop=self.loop, frames=frames)
-        stream.close.side_effect = lambda _: self.intake.end(stream)
-        if self.intake.begin(stream, size):
-            stream.proceed()
+        stream.close.side_effect = lambda _: self.intake.release_frame_memory(stream)
+        if self.intake.try_admit_frame(stream, size):
+            stream.on_frame_admitted()
         return stream
 
     def look_for_stalls(self) -> None:
@@ -38,10 +38,12 @@ def test_frames_wait_in_order_and_one_above_the_limit_passes(frames: int) -> Non
     gone.close("")
     clients.requests.bytes -= 1
     clients.intake.admit_waiting()
-    clients.intake.grown(huge, 9 * LIMIT)
-    assert huge.proceed.called and not (huge.close.called or small.proceed.called or gone.proceed.called)
-    clients.intake.end(huge)
-    assert small.proceed.called
+    clients.intake.on_frame_progress(huge, 9 * LIMIT)
+    assert huge.on_frame_admitted.called and not (
+        huge.close.called or small.on_frame_admitted.called or gone.on_frame_admitted.called
+    )
+    clients.intake.release_frame_memory(huge)
+    assert small.on_frame_admitted.called
     assert clients.requests.begin_wait.mock_calls == clients.requests.end_wait.mock_calls != []
 
 
@@ -49,27 +51,27 @@ def test_only_a_stalled_frame_loses_its_reservation() -> None:
     clients = Clients()
     stalled, *steady = (clients.begin(100) for _ in range(16))
     first, second = clients.begin(100), clients.begin(100)
-    assert not first.proceed.called
+    assert not first.on_frame_admitted.called
     for stream in steady:
-        clients.intake.grown(stream, 10)
+        clients.intake.on_frame_progress(stream, 10)
     clients.look_for_stalls()
-    assert first.proceed.called and not second.proceed.called and not stalled.close.called
+    assert first.on_frame_admitted.called and not second.on_frame_admitted.called and not stalled.close.called
 
 
 def test_huge_frames_leave_half_of_the_memory_to_the_others() -> None:
     clients = Clients()
-    assert sum(clients.begin(LIMIT).proceed.called for _ in range(5)) == 1
+    assert sum(clients.begin(LIMIT).on_frame_admitted.called for _ in range(5)) == 1
     others = [clients.begin(100) for _ in range(9)]
-    assert sum(stream.proceed.called for stream in others) == 8
-    clients.intake.end(others[0])
-    assert others[-1].proceed.called
+    assert sum(stream.on_frame_admitted.called for stream in others) == 8
+    clients.intake.release_frame_memory(others[0])
+    assert others[-1].on_frame_admitted.called
 
 
 def test_stalled_frames_that_hold_too_much_lose_the_oldest_connection() -> None:
     clients = Clients()
     streams = [clients.begin(LIMIT) for _ in range(4)]
     for stream in streams:
-        clients.intake.grown(stream, LIMIT - 1)
+        clients.intake.on_frame_progress(stream, LIMIT - 1)
         clients.look_for_stalls()
         clients.look_for_stalls()
     assert [stream.close.called for stream in streams] == [True, False, False, False]
@@ -81,13 +83,15 @@ def test_small_requests_do_not_wait_behind_a_bulk_import() -> None:
 
     def send(size: int) -> Mock:
         stream = clients.begin(size)
-        if stream.proceed.called:
-            load.add(size)
-            clients.intake.end(stream)
+        if stream.on_frame_admitted.called:
+            load.add_request_bytes(size)
+            clients.intake.release_frame_memory(stream)
         return stream
 
-    waiting = [stream for stream in map(send, [bulk] * 70) if not stream.proceed.called]
-    assert all(send(small).proceed.called for _ in range(300)) and not load.full
-    load.less(bulk)
+    waiting = [stream for stream in map(send, [bulk] * 70) if not stream.on_frame_admitted.called]
+    assert all(send(small).on_frame_admitted.called for _ in range(300)) and not load.full
+    load.release_request_bytes(bulk)
     clients.intake.admit_waiting()
-    assert waiting[0].proceed.called and not waiting[1].proceed.called, "nor do small requests starve the import"
+    assert waiting[0].on_frame_admitted.called and not waiting[1].on_frame_admitted.called, (
+        "nor do small requests starve the import"
+    )

@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from logeion.actors.lanes.kept_lane import KeptLane, reach
-from logeion.actors.lanes.lane import Lane, LaneListener, dial, introduce
+from logeion.actors.lanes.kept_lane import KeptLane, dial_until_accepted
+from logeion.actors.lanes.lane import Lane, LaneListener, dial, set_process_hello
 from logeion.actors.messages import Hello, Ping
 from logeion.errors import ConfigError
 
 
 @pytest.fixture(autouse=True)
 def hello() -> None:
-    introduce(Hello(actor="node/1", kind="node", node=1, pid=1))
+    set_process_hello(Hello(actor="node/1", kind="node", node=1, pid=1))
 
 
 def test_a_lane_is_there_again_when_its_peer_is_and_the_first_words_are_heard(tmp_path: Path) -> None:
@@ -71,7 +71,7 @@ def test_a_peer_that_is_not_the_right_one_is_left_and_dialled_again(tmp_path: Pa
             seen.append(lane)
             return len(seen) == 3
 
-        lane = await reach(lambda: dial(loop, path), third, longest_s=0.01)
+        lane = await dial_until_accepted(lambda: dial(loop, path), third, longest_s=0.01)
         assert lane is seen[2] and [lane.closed for lane in seen] == [True, True, False]
         listener.close()
 

@@ -293,7 +293,7 @@ async def test_a_command_without_a_loop_can_ask(server: Server, path: Path) -> N
                 yield 0.5
 
         with BlockingLane(path, "command") as lane:
-            answers.append(lane.ask(Ping(), waits()))
+            answers.append(lane.request(Ping(), waits()))
 
     thread = threading.Thread(target=ask)
     thread.start()
@@ -306,7 +306,7 @@ async def test_a_command_without_a_loop_can_ask(server: Server, path: Path) -> N
 def test_the_last_answer_of_an_actor_arrives_although_the_news_of_its_end_is_faster(tmp_path: Path, news: str) -> None:
     async def body(server: Server, path: Path) -> None:
         pool = LanePool(asyncio.get_running_loop(), connected)
-        lane = await pool.lane(path)
+        lane = await pool.wait_for_lane(path)
         replies: list[object] = []
         for _ in range(2):
             lane.call(StateChanged(state="silent"), on_reply=replies.append, timeout_s=60)
@@ -314,7 +314,7 @@ def test_the_last_answer_of_an_actor_arrives_although_the_news_of_its_end_is_fas
         far, request = server.unanswered[0]
         far.reply(request, Done())
         if news == "from Node":
-            pool.retire(path, "this coordinator has ended")
+            pool.close_when_drained(path, "this coordinator has ended")
         else:
             far.close()
             lane.tell(Ping())

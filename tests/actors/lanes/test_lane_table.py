@@ -104,7 +104,7 @@ def test_who_shares_no_connection_reaches_the_right_actor(tmp_path: Path) -> Non
 
         def command() -> None:
             with BlockingLane(socket_path(tmp_path, "partition-2"), "command") as lane:
-                answers.append(lane.ask(Ping(), itertools.repeat(0.5)))
+                answers.append(lane.request(Ping(), itertools.repeat(0.5)))
 
         await asyncio.to_thread(command)
         assert answers == [Pong()]
@@ -199,7 +199,7 @@ def test_callbacks_run_as_the_actor_whose_lane_it_is(tmp_path: Path) -> None:
         lane = await world.near.dial(path, hello=hello("near"), loop=near, on_closed=lambda *_: note("over"))
         lane.call(Ping(), on_reply=lambda _: note("reply"), timeout_s=5)
         await until(lambda: len(ran) == 4)
-        world.near.end(near)
+        world.near.close_actor_lanes(near)
         await until(lambda: len(ran) == 6)
         assert sorted(ran) == [
             ("closed", "far"),
@@ -226,7 +226,7 @@ def test_an_actor_that_ends_leaves_nothing_open(tmp_path: Path) -> None:
         lane.call(StateChanged(state="silent"), on_reply=replies.append, timeout_s=60)
         await until(lambda: crashed.unanswered)
         loop.end()
-        world.far.end(loop, "it crashed")
+        world.far.close_actor_lanes(loop, "it crashed")
         await until(lambda: replies and back.closed)
         assert lane.closed and isinstance(replies[0], LaneClosed)
         assert back.closed == ["it crashed"]

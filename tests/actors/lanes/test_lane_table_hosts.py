@@ -10,7 +10,7 @@ import pytest
 
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.bind import bind
-from logeion.actors.lanes.cluster_port import HostPort, connect_host, has_ended
+from logeion.actors.lanes.cluster_port import HostPort, connect_host, has_actor_ended
 from logeion.actors.lanes.handover import Inbox
 from logeion.actors.messages import Hello, Ping, Pong
 from tests.actors.lanes.hosts import dial_host
@@ -29,19 +29,19 @@ def test_connections_of_other_hosts_reach_the_actor_that_node_names(tmp_path: Pa
             assert lane.peer is not None and lane.peer.actor == name
             assert await lane.request(Ping(), timeout_s=5) == Pong()
             lane.close()
-        assert not await has_ended(world.near.loop, host, number, "controller", secret=SECRET)
+        assert not await has_actor_ended(world.near.loop, host, number, "controller", secret=SECRET)
         # The actor has ended, but its links were left: no lane, and no proof that a process has ended.
         (tmp_path / "gone.in").symlink_to("far.in")
         with pytest.raises(lanes.LaneError):
             await dial_host(world.near.loop, host, number, "gone", secret=SECRET)
-        assert not await has_ended(world.near.loop, host, number, "gone", secret=SECRET)
+        assert not await has_actor_ended(world.near.loop, host, number, "gone", secret=SECRET)
         (tmp_path / "gone.in").unlink()
         # A socket that nobody holds is the proof, also behind a link.
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as dead:
             dead.bind(str(tmp_path / "worker.in"))
         (tmp_path / "gone.in").symlink_to("worker.in")
-        assert await has_ended(world.near.loop, host, number, "gone", secret=SECRET)
-        assert await has_ended(world.near.loop, host, number, "worker", secret=SECRET)
+        assert await has_actor_ended(world.near.loop, host, number, "gone", secret=SECRET)
+        assert await has_actor_ended(world.near.loop, host, number, "worker", secret=SECRET)
         (tmp_path / "gone.in").unlink()
         (tmp_path / "worker.in").unlink()
         port.close()
@@ -60,7 +60,7 @@ def test_two_processes_of_different_hosts_have_one_connection(tmp_path: Path) ->
 
         async def far(name: str) -> lanes.Lane:
             sock = await connect_host(loop, host, number, name, secret=SECRET)
-            return await world.near.over(sock, hello=hello("replica"))
+            return await world.near.open_lane_on_socket(sock, hello=hello("replica"))
 
         # All at once, and one after another.
         dialled = await asyncio.gather(*(far(actor.name) for actor in actors))
@@ -97,7 +97,7 @@ def test_who_speaks_before_he_is_greeted_loses_the_connection(tmp_path: Path) ->
         inbox = Inbox(world.near.loop, tmp_path / "rude.in", take)
         sock = await connect_host(world.near.loop, host, number, "rude", secret=SECRET)
         with pytest.raises(lanes.LaneClosed):
-            await world.near.over(sock)
+            await world.near.open_lane_on_socket(sock)
         assert world.connections == 0
         taken[0].close()
         inbox.close()

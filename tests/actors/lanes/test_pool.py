@@ -23,10 +23,10 @@ async def test_requests_share_one_dial_up_to_the_limit_and_an_idle_lane_closes(s
         pool.call(path, Ping(), replies.put_nowait, 60)
     assert [type(await replies.get()) for _ in range(3)] == [LaneBusy, Pong, Pong] and len(server.lanes) == 1
     pool._idle_s = 0
-    lane = await pool.lane(path)
+    lane = await pool.wait_for_lane(path)
     while not lane.closed:
         await asyncio.sleep(0.001)
-    assert not pool.in_use
+    assert not pool.active_keys
 
 
 def test_a_failed_dial_is_not_repeated_at_once_and_a_retired_dial_fails_its_requests(tmp_path: Path) -> None:
@@ -34,11 +34,11 @@ def test_a_failed_dial_is_not_repeated_at_once_and_a_retired_dial_fails_its_requ
         pool, replies = LanePool(asyncio.get_running_loop(), connected, redial_s=3600), asyncio.Queue()
         for reason in ("No such file", "there is no lane now"):
             with pytest.raises(NotReached, match=reason):
-                await pool.lane(tmp_path / "missing.sock")
+                await pool.wait_for_lane(tmp_path / "missing.sock")
         pool.call(path, Ping(), replies.put_nowait, 60)
-        pool.retire(path, "given up")
+        pool.close_when_drained(path, "given up")
         assert isinstance(await replies.get(), NotReached)
-        assert await (await pool.lane(path)).request(Ping(), timeout_s=60) == Pong()
+        assert await (await pool.wait_for_lane(path)).request(Ping(), timeout_s=60) == Pong()
         pool.close()
 
     run(tmp_path, body)
@@ -52,13 +52,13 @@ async def test_the_newest_messages_wait_for_the_dial_in_order_and_only_the_peers
     pool = LanePool(asyncio.get_running_loop(), connected, on_closed=closed.append)
     for message in messages[:-1]:
         pool.tell(path, message)
-    await pool.lane(path)
+    await pool.wait_for_lane(path)
     pool.tell(path, messages[-1])
     await until(lambda: messages[-1] in server.heard)
     assert server.heard == messages[1:]
     server.lanes[0].close()
     await until(lambda: closed)
-    lane = await pool.lane(path)
+    lane = await pool.wait_for_lane(path)
     pool.close()
     await turns()
     assert lane.closed and closed == [path]
@@ -74,9 +74,9 @@ async def test_close_fails_waiting_users_and_closes_the_lane_of_a_dial_that_miss
         return await connected(path)
 
     pool, outcomes = LanePool(asyncio.get_running_loop(), stubborn), []
-    pool.use(path, outcomes.append, outcomes.append)
+    pool.run_when_connected(path, outcomes.append, outcomes.append)
     await turns()
     pool.close()
-    pool.use(path, outcomes.append, outcomes.append)
+    pool.run_when_connected(path, outcomes.append, outcomes.append)
     await until(lambda: server.closed)
-    assert [type(outcome) for outcome in outcomes] == [NotReached, NotReached] and not pool.in_use
+    assert [type(outcome) for outcome in outcomes] == [NotReached, NotReached] and not pool.active_keys

@@ -14,7 +14,7 @@ def frame(name: str, size: int = 1) -> QueuedFrame:
 def taken(order: SendOrder) -> list[str]:
     names: list[str] = []
     while order.waiting:
-        (name,) = order.take().buffers
+        (name,) = order.pop_next_frame().buffers
         names.append(bytes(name).decode())  # type: ignore[arg-type]
     return names
 
@@ -24,7 +24,7 @@ def test_a_lane_with_one_frame_does_not_wait_for_all_of_a_busy_one() -> None:
     for number in range(3):
         order.put(1, frame(f"busy{number}"))
         order.put(2, frame(f"other{number}"))
-    assert order.take().buffers == [b"busy0"]
+    assert order.pop_next_frame().buffers == [b"busy0"]
     order.put(3, frame("small"))
     order.put(4, frame("late"))
     assert taken(order) == ["busy1", "other0", "busy2", "small", "other1", "late", "other2"]
@@ -34,10 +34,10 @@ def test_no_lane_is_kept_from_sending_by_lanes_that_are_always_new() -> None:
     order = SendOrder()
     order.put(0, frame("first"))
     order.put(0, frame("second"))
-    order.take()
+    order.pop_next_frame()
     for lane in range(1, 100):
         order.put(lane, frame(str(lane)))
-    assert "second" in [bytes(order.take().buffers[0]).decode() for _ in range(2)]  # type: ignore[arg-type]
+    assert "second" in [bytes(order.pop_next_frame().buffers[0]).decode() for _ in range(2)]  # type: ignore[arg-type]
 
 
 def test_every_frame_leaves_once_and_in_its_lanes_order() -> None:
@@ -51,12 +51,12 @@ def test_every_frame_leaves_once_and_in_its_lanes_order() -> None:
             order.put(lane, frame(f"{lane}:{number}", number))
             put.setdefault(lane, []).append(f"{lane}:{number}")
         elif order.waiting:
-            name = bytes(order.take().buffers[0]).decode()  # type: ignore[arg-type]
+            name = bytes(order.pop_next_frame().buffers[0]).decode()  # type: ignore[arg-type]
             got.setdefault(int(name.split(":")[0]), []).append(name)
     for name in taken(order):
         got.setdefault(int(name.split(":")[0]), []).append(name)
     assert got == put
-    assert [order.size(lane) for lane in range(12)] == [0] * 12
+    assert [order.queued_bytes(lane) for lane in range(12)] == [0] * 12
 
 
 def test_what_is_dropped_leaves_no_turn_behind() -> None:
@@ -64,11 +64,11 @@ def test_what_is_dropped_leaves_no_turn_behind() -> None:
     for lane in (1, 2, 3):
         order.put(lane, frame(f"{lane}a", 10))
         order.put(lane, frame(f"{lane}b", 5))
-    order.take()
-    assert (order.size(1), order.size(2)) == (5, 15)
-    assert [waiting.size for waiting in order.drop(2)] == [10, 5]
-    assert order.drop(2) == []
-    assert len(order.drop(1)) == 1
+    order.pop_next_frame()
+    assert (order.queued_bytes(1), order.queued_bytes(2)) == (5, 15)
+    assert [waiting.size for waiting in order.drop_lane_frames(2)] == [10, 5]
+    assert order.drop_lane_frames(2) == []
+    assert len(order.drop_lane_frames(1)) == 1
     assert taken(order) == ["3a", "3b"]
 
 

@@ -164,7 +164,7 @@ def test_the_death_of_the_peer_in_the_middle_of_a_frame_is_told_once(pair: Pair)
         a, b = pair()
         receiver = End(b)
         a.sendall(struct.pack(">i", 1 << 20) + b"x" * 1000)
-        await until(lambda: receiver.stream.unfinished)
+        await until(lambda: receiver.stream.missing_frame_bytes)
         a.close()
         await until(lambda: receiver.reasons)
         assert receiver.frames == [] and len(receiver.reasons) == 1
@@ -425,10 +425,10 @@ def test_the_pool_forgets_what_nobody_uses(monkeypatch: pytest.MonkeyPatch) -> N
     async def body() -> None:
         mine = Pool(limit=1 << 20)
         mine.loop = asyncio.get_running_loop()
-        first, second = mine.take(600_000), mine.take(600_000)
+        first, second = mine.acquire(600_000), mine.acquire(600_000)
         assert len(first) == 1 << 20
-        mine.give(first)
-        mine.give(second)
+        mine.release(first)
+        mine.release(second)
         assert mine.kept == 1 << 20, "no more than the limit is kept"
         await until(lambda: mine.kept == 0)
 

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from logeion.actors.lanes import suspicion as module
-from logeion.actors.lanes.lane import Lane, LaneError, LaneListener, dial, introduce
+from logeion.actors.lanes.lane import Lane, LaneError, LaneListener, dial, set_process_hello
 from logeion.actors.lanes.suspicion import Suspicion
 from logeion.actors.messages import AnyMessage, DescribeLog, Done, Hello, Message, Suspect, Watch
 from tests.harness import waiting_clock
@@ -31,7 +31,7 @@ def with_peer(tmp_path: Path, answers: tuple[type[Message], ...], body: Body) ->
 
     async def run() -> None:
         loop = asyncio.get_running_loop()
-        introduce(Hello(actor="partition/orders-0", kind="partition", node=1, pid=os.getpid(), incarnation=7))
+        set_process_hello(Hello(actor="partition/orders-0", kind="partition", node=1, pid=os.getpid(), incarnation=7))
         heard: list[AnyMessage] = []
 
         def on_lane(lane: Lane) -> None:
@@ -86,11 +86,11 @@ def test_who_answers_is_not_suspected(tmp_path: Path) -> None:
 def test_an_answer_that_may_take_its_time_has_the_peer_asked_for_its_state(tmp_path: Path) -> None:
     async def body(suspicion: Suspicion, lane: Lane, told: list[Message], heard: list[AnyMessage]) -> None:
         probe = Watch(epoch=3, offset=-1)
-        numbers = [suspicion.begin(lane, probe) for _ in range(3)]
+        numbers = [suspicion.watch_request(lane, probe) for _ in range(3)]
         await until(lambda: len(heard) >= 3)
         assert set(map(repr, heard)) == {repr(probe)} and told == []
         for number in numbers:
-            suspicion.end(number)
+            suspicion.unwatch_request(number)
         await asyncio.sleep(0.06)  # nothing may happen
         heard.clear()
         await asyncio.sleep(0.12)  # nothing may happen
@@ -101,7 +101,7 @@ def test_an_answer_that_may_take_its_time_has_the_peer_asked_for_its_state(tmp_p
 
 def test_a_peer_that_does_not_even_tell_its_state_is_suspected(tmp_path: Path) -> None:
     async def body(suspicion: Suspicion, lane: Lane, told: list[Message], heard: list[AnyMessage]) -> None:
-        suspicion.begin(lane, Watch(epoch=3, offset=-1))
+        suspicion.watch_request(lane, Watch(epoch=3, offset=-1))
         await until(lambda: told)
         assert told[0] == SUSPECT
 
@@ -110,7 +110,7 @@ def test_a_peer_that_does_not_even_tell_its_state_is_suspected(tmp_path: Path) -
 
 def test_a_lane_that_has_closed_is_no_suspicion(tmp_path: Path) -> None:
     async def body(suspicion: Suspicion, lane: Lane, told: list[Message], heard: list[AnyMessage]) -> None:
-        suspicion.begin(lane)
+        suspicion.watch_request(lane)
         lane.close()
         await asyncio.sleep(0.12)  # nothing may happen
         assert told == []
@@ -125,7 +125,7 @@ def test_thousands_of_late_actors_in_a_worker_neither_flood_node_nor_hide_anothe
         suspicion, began = Suspicion(loop, told.append), loop.time()
         for at, pid in enumerate([1] * 2_000 + [2]):
             peer = Hello(actor=f"partition/orders-{at}", kind="partition", node=1, pid=pid)
-            suspicion.begin(Mock(closed=False, peer=peer))
+            suspicion.watch_request(Mock(closed=False, peer=peer))
         await until(lambda: sum(suspect.actor == "partition/orders-2000" for suspect in told) >= 2)
         periods = 1 + (loop.time() - began) / module.PATIENCE_S
         assert module.REPORTS_MAX < len(told) <= (module.REPORTS_MAX + 1) * periods

@@ -7,7 +7,7 @@ import struct
 import pytest
 
 from logeion.actors.mirror.machine import Assigned, Copy, Step
-from logeion.log.batches.copies import adopted
+from logeion.log.batches.copies import adapt_copied_batches
 from logeion.wire import mirrors
 from logeion.wire.apis import PartitionCopied
 from logeion.wire.batch import iter_headers, read_header
@@ -48,25 +48,27 @@ class Pair:
         for _ in range(10):
             if copy.step is Step.END:
                 first = next((h.base_offset for h in map(read_header, target.batches) if h.count), target.end)
-                copy.found_end(PartitionCopied(start=target.start, end=target.end, padded_to=max(first, target.start)))
+                copy.on_target_end(
+                    PartitionCopied(start=target.start, end=target.end, padded_to=max(first, target.start))
+                )
             elif copy.step is Step.TAIL:
-                copy.found_tail(target.read(copy.tail_offset))
+                copy.on_target_tail(target.read(copy.tail_offset))
             elif copy.step is Step.BOUNDS:
-                copy.bounded(source.start, source.end)
+                copy.on_source_bounds(source.start, source.end)
             elif copy.step is Step.STOPPED:
                 break
             elif not source.start <= copy.fetch_offset <= source.end:
-                copy.out_of_range()
+                copy.on_offset_out_of_range()
             elif append := self.answer(source.read(copy.fetch_offset), source.end):
                 return append
         return None
 
     def answer(self, records, end):
-        return self.copy.fetched(memoryview(records), self.source.start, end, self.now_ms, self.now_ms)
+        return self.copy.on_fetch_response(memoryview(records), self.source.start, end, self.now_ms, self.now_ms)
 
     def write(self, append, batches=None):
         assert append.expected_end == self.target.end
-        data = adopted(append.records, end=self.target.end, pad_to=append.pad_to, epoch=7, timestamp=0)
+        data = adapt_copied_batches(append.records, end=self.target.end, pad_to=append.pad_to, epoch=7, timestamp=0)
         self.target.batches += [bytes(data[at : at + header.size]) for at, header in iter_headers(data)][:batches]
 
     def run(self):
@@ -74,15 +76,15 @@ class Pair:
         while append := self.next_append():
             self.write(append)
             self.target.start = max(self.target.start, append.trim_to)
-            self.copy.appended(self.target.end)
+            self.copy.on_appended(self.target.end)
         return self.copy.status().state, self.target.start, self.target.end
 
 
 INTERRUPTIONS = {
     "restart": Pair.restart,
-    "new leader": lambda pair: pair.copy.located(2, 9),
-    "source fails": lambda pair: pair.copy.source_failed("down", 0),
-    "append fails": lambda pair: pair.copy.target_failed("down", 0),
+    "new leader": lambda pair: pair.copy.on_source_leader(2, 9),
+    "source fails": lambda pair: pair.copy.on_source_failed("down", 0),
+    "append fails": lambda pair: pair.copy.on_target_failed("down", 0),
 }
 interrupted = pytest.mark.parametrize("interrupt", INTERRUPTIONS.values(), ids=INTERRUPTIONS)
 PRODUCER = {"producer_id": 5, "producer_epoch": 0, "base_sequence": 0}
@@ -132,7 +134,7 @@ def test_the_comparison_looks_below_padding():
 def test_an_answer_without_the_last_batch_proves_nothing(high_watermark):
     pair = Pair(batch(0, 9))
     pair.run()
-    pair.copy.located(2, 9)
+    pair.copy.on_source_leader(2, 9)
     pair.answer(b"", high_watermark)
     assert pair.copy.status().state == mirrors.STARTING
     assert pair.run() == (mirrors.COPYING, 0, 10)
@@ -151,7 +153,7 @@ def test_a_deleted_beginning_is_trimmed_also_after_a_crash(start, written):
 def test_a_lost_trim_in_a_batch_at_offset_0_is_repeated(interrupt):
     pair = Pair(batch(0, 9), batch(10, 19), start=3)
     pair.write(pair.next_append())
-    pair.copy.target_failed("down", 0)
+    pair.copy.on_target_failed("down", 0)
     interrupt(pair)
     assert pair.run() == (mirrors.COPYING, 3, 20)
 
@@ -176,7 +178,7 @@ def test_a_new_copy_follows_the_start():
     pair = Pair(start=50)
     assert pair.run() == (mirrors.COPYING, 50, 50)
     pair.source = Log(batch(70, 79), start=75)
-    pair.copy.bounded(75, 80)
+    pair.copy.on_source_bounds(75, 80)
     assert pair.answer(b"", 80) is None
     assert pair.run() == (mirrors.COPYING, 75, 80)
 
@@ -196,8 +198,8 @@ def test_only_the_deletion_of_unread_records_matters(interrupt, start, state, en
 @pytest.mark.parametrize(("source_id", "state"), [("theirs", "copying"), (ZERO_UUID, "copying"), ("new", "recreated")])
 def test_another_topic_id_stops_the_copy(source_id, state):
     pair = Pair(batch(0, 9))
-    pair.copy.check_topic(source_id)
-    pair.copy.target_failed("late", 0)
+    pair.copy.check_source_topic_id(source_id)
+    pair.copy.on_target_failed("late", 0)
     assert pair.run()[0] == state
 
 
@@ -228,9 +230,9 @@ def test_a_gap_stops_a_slow_first_copy_only_if_the_source_is_known_to_compact(co
     pair = Pair(batch(0, 9), batch(15, 19), retention_ms=DAY_MS)
     pair.assigned = pair.assigned._replace(compacted=compacted)
     pair.restart()
-    pair.copy.found_end(PartitionCopied(start=0, end=0, padded_to=0))
+    pair.copy.on_target_end(PartitionCopied(start=0, end=0, padded_to=0))
     pair.write(pair.answer(batch(0, 9), 20))
-    pair.copy.appended(10)
+    pair.copy.on_appended(10)
     pair.now_ms += DAY_MS + 1
     assert pair.run()[0] == state
     # Once the copy has caught up, a gap shows that the source compacts.
@@ -268,8 +270,8 @@ def test_a_batch_that_is_cut_short_is_fetched_again():
 def test_an_error_is_shown_while_it_lasts():
     pair = Pair(batch(0, 9))
     for now, error in ((5.0, ""), (7.0, "in this cluster: full")):
-        pair.copy.target_failed("full", now)
+        pair.copy.on_target_failed("full", now)
         pair.next_append()
         assert pair.copy.status().error == error
-    pair.copy.appended(10)
+    pair.copy.on_appended(10)
     assert pair.copy.status().error == ""

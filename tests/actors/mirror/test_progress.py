@@ -11,7 +11,7 @@ from tests.actors.mirror.test_machine import DAY_MS, Log, Pair, batch
 
 def store(pair):
     """As the metadata log does."""
-    if record := pair.copy.unstored():
+    if record := pair.copy.unsaved_state():
         pair.assigned = pair.copy.assigned = pair.assigned._replace(stored=record.progress)
 
 
@@ -45,7 +45,7 @@ def test_only_a_compacted_copy_stores_its_time_and_not_after_each_fetch(retentio
     for hour in range(1, 7):
         pair.now_ms = hour * DAY_MS // 24
         pair.run()
-        if pair.copy.unstored():
+        if pair.copy.unsaved_state():
             hours.append(hour)
         store(pair)
     assert hours == stored_at
@@ -54,8 +54,8 @@ def test_only_a_compacted_copy_stores_its_time_and_not_after_each_fetch(retentio
 def overtake(pair):
     """The source deletes the offsets below 20. Returns the deletion that the copy asks for."""
     pair.source = Log(batch(20, 29), start=20)
-    pair.copy.out_of_range()
-    return pair.copy.bounded(20, 30)
+    pair.copy.on_offset_out_of_range()
+    return pair.copy.on_source_bounds(20, 30)
 
 
 @pytest.mark.parametrize("changes", [{"topic": "shop-repartition"}, {"follow_start": True}], ids=str)
@@ -65,7 +65,7 @@ def test_an_overtaken_copy_that_may_skip_empties_its_log_and_begins_again(change
     assert (deletion.expected_end, deletion.trim_to) == (10, 10) and not deletion.records
     pair.target.start = deletion.trim_to
     assert pair.run() == (mirrors.COPYING, 20, 30)
-    assert pair.copy.unstored().progress == CopyProgress(skipped=(10, 20))
+    assert pair.copy.unsaved_state().progress == CopyProgress(skipped=(10, 20))
 
 
 @pytest.mark.parametrize("topic", ["shop", "repartition", "shop-repartition-log"])

@@ -17,19 +17,19 @@ def prepare(monkeypatch):
     """Checks a mirror whose source ends at offset 5. ``end`` and ``stable_end`` are the copy's."""
 
     async def run(end=5, stable_end=5, sync=None, within_s=60, runs=True):
-        mirror = AsyncMock(sync=Mock(once=AsyncMock(side_effect=sync), problems=[], notes=[], reading={}))
-        service = AsyncMock(named=lambda _: mirror, runs=lambda _: runs)
+        mirror = AsyncMock(sync=Mock(run_round=AsyncMock(side_effect=sync), problems=[], notes=[], reading={}))
+        service = AsyncMock(get_running_mirror=lambda _: mirror, is_running=lambda _: runs)
         service.describe.return_value.partitions = [PartitionStatus(topic="t", partition=0, state=COPYING, end=5)]
 
         async def ends_of(cluster, places, _, stable):
             return dict.fromkeys(places, 5 if cluster is mirror.source else stable_end if stable else end)
 
-        monkeypatch.setattr(promotion, "ends_of", ends_of)
+        monkeypatch.setattr(promotion, "fetch_end_offsets", ends_of)
         return await promotion.Orderly(service, "old", Deadline(within_s)).prepare()
 
     monkeypatch.setattr(promotion, "QUIET_S", 0.0)
-    monkeypatch.setattr(promotion.shares, "left_out", lambda *_: [])
-    monkeypatch.setattr(promotion.starts, "notes", AsyncMock(return_value=[]))
+    monkeypatch.setattr(promotion.shares, "unselected_copy_notes", lambda *_: [])
+    monkeypatch.setattr(promotion.starts, "build_promotion_notes", AsyncMock(return_value=[]))
     return run
 
 

@@ -24,7 +24,7 @@ def progress(done, end=None):
 @given(finished, finished, st.integers(0, 9))
 def test_progress_is_compared_and_cut_like_the_set_of_its_finished_jobs(ours, theirs, end):
     cut = {job for job in theirs if job < end}
-    assert queues.covers(progress(ours, 9), queues.within(progress(theirs), end)) == (ours >= cut)
+    assert queues.covers_finished_jobs(progress(ours, 9), queues.clamp_progress(progress(theirs), end)) == (ours >= cut)
 
 
 @pytest.mark.asyncio
@@ -44,10 +44,10 @@ def test_progress_is_compared_and_cut_like_the_set_of_its_finished_jobs(ours, th
 async def test_a_queue_with_workers_here_is_unready_if_it_would_skip_or_repeat(
     monkeypatch, theirs, ours, given_here, unready
 ):
-    monkeypatch.setattr(queues, "progress_of", AsyncMock(return_value={JOBS: QueuePosition(progress(ours))}))
+    monkeypatch.setattr(queues, "fetch_progress", AsyncMock(return_value={JOBS: QueuePosition(progress(ours))}))
     monkeypatch.setattr(queues, "Admin", lambda _: Mock(queue_configs=AsyncMock(return_value=[])))
     known = {} if given_here is None else {JOBS: progress(given_here)}
     queue = queues.Follower("mail", Mock(), Mock(), Mock(), known, AsyncMock())
-    await queue.follow({JOBS: theirs}, {JOBS: 10}, has_workers=True)
+    await queue.sync_progress({JOBS: theirs}, {JOBS: 10}, has_workers=True)
     assert unready in queue.unready
     assert bool(queue.unready) == bool(unready)

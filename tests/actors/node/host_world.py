@@ -30,10 +30,10 @@ GATEWAY = m.Hello(actor="gateway/1", kind="gateway", node=1, pid=9)
 class NoWorkers(Workers):
     """Passes starts and stops on as they are. So a test decides when each takes effect, and may lose any of them."""
 
-    def start(self, effect: events.Start, now: float) -> None:
+    def start_actor(self, effect: events.Start, now: float) -> None:
         self._outbox.emit(effect)
 
-    def stop(self, effect: events.Stop, now: float) -> None:
+    def stop_actor(self, effect: events.Stop, now: float) -> None:
         self._outbox.emit(effect)
 
 
@@ -48,7 +48,7 @@ class Host:
         self.controller = ControllerMachine(
             Defaults(), lambda: next(self._ids), MetadataImage(), Settings(session_s=10 * heartbeat_s)
         )
-        self.log: list[MetadataRecord] = list(self.controller.found("test"))
+        self.log: list[MetadataRecord] = list(self.controller.make_initial_records("test"))
         self.processes: dict[str, events.Start] = {}
         self.pids = count(1000)
         self.incarnations = count(1)
@@ -81,7 +81,7 @@ class Host:
         self.looks: dict[events.SendPing, float] = {}
         self.activity = lambda: ("T", 0)
         self.boot_id = "b"
-        self.controller.lead(self.now)
+        self.controller.begin_leading(self.now)
         self.boot()
 
     # The node
@@ -106,7 +106,7 @@ class Host:
     def connect(self, *, snapshot: bool = False, silent: bool = False) -> None:
         """Follow the log, register, meet the supervisor, the gateway and (unless they are ``silent``) whoever runs."""
         if snapshot:
-            records = self.controller.image.records()
+            records = self.controller.image.snapshot_records()
             self.step(m.Committed(offset=0, next_offset=len(self.log), records=records, snapshot=True))
         self.catch_up()
         self.register()
@@ -248,7 +248,7 @@ class Host:
 
     def fence(self, node: int) -> None:
         """Another node is gone."""
-        records = list(brokers.fenced(self.controller.image, [node]))
+        records = list(brokers.fence_nodes(self.controller.image, [node]))
         self.controller.image.apply_all(records)
         self.controller.next_offset += len(records)
         self.log += records

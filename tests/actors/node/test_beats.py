@@ -37,13 +37,13 @@ class Sender:
         end = self.now + seconds
         while (due := min(self.beats.deadlines)) <= end:
             self.now = max(self.now, due)
-            self.beats.elapsed(self.now, 7, 100)
+            self.beats.on_timer(self.now, 7, 100)
         self.now = end
         return [effect for effect in self.effects[before:] if isinstance(effect, Beat)]
 
     def answer(self, *, may_stop: bool = False) -> None:
         last = next(effect for effect in reversed(self.effects) if isinstance(effect, Beat))
-        self.beats.answered(last.attempt, may_stop, self.now)
+        self.beats.on_response(last.attempt, may_stop, self.now)
 
 
 def test_one_is_sent_an_interval_and_one_is_outstanding() -> None:
@@ -60,9 +60,9 @@ def test_one_is_sent_an_interval_and_one_is_outstanding() -> None:
 
 def test_who_votes_by_now_is_asked_before_those_of_the_configuration() -> None:
     sender = Sender(2, 3)
-    sender.beats.know({5: ("host5", 9645), 1: ("host1", 9645), 2: ("host2", 9645)})
+    sender.beats.update_voters({5: ("host5", 9645), 1: ("host1", 9645), 2: ("host2", 9645)})
     assert [beat.voter for beat in sender.elapse(4 * PATIENCE_S)] == [None, 2, 5, 3, None]
-    sender.beats.know({7: ("host7", 9645)})
+    sender.beats.update_voters({7: ("host7", 9645)})
     assert [beat.voter for beat in sender.elapse(2.5 * PATIENCE_S)] == [7, 2]
 
 
@@ -82,7 +82,7 @@ def test_unanswered_they_go_by_another_voter_and_come_home_later() -> None:
 def test_a_node_that_needs_its_own_controller_takes_no_detour_until_that_answers() -> None:
     sender = Sender(1, 2, 3)
     assert [beat.voter for beat in sender.elapse(PATIENCE_S)] == [None, 2]
-    sender.beats.stay_home()
+    sender.beats.pin_to_local_controller()
     sender.answer()  # of the detour, which says nothing about the way home
     assert {beat.voter for beat in sender.elapse(10 * PATIENCE_S)} == {None}
     sender.answer()
@@ -92,10 +92,10 @@ def test_a_node_that_needs_its_own_controller_takes_no_detour_until_that_answers
 def test_a_refusal_is_answered_by_another_way_at_once() -> None:
     sender = Sender(1, 2)
     [first] = sender.elapse(0)
-    sender.beats.failed(first.attempt, sender.now)
+    sender.beats.on_request_failed(first.attempt, sender.now)
     [second] = sender.elapse(AGAIN_S)
     assert (first.voter, second.voter) == (None, 2)
-    sender.beats.failed(first.attempt, sender.now)
+    sender.beats.on_request_failed(first.attempt, sender.now)
     assert not sender.elapse(AGAIN_S), "what an older one met is no news"
 
 
@@ -103,9 +103,9 @@ def test_an_answer_to_an_older_attempt_counts_but_not_one_to_the_last_round() ->
     sender = Sender(1, 2)
     [first] = sender.elapse(0)
     [second] = sender.elapse(PATIENCE_S)
-    sender.beats.answered(first.attempt, False, sender.now)
+    sender.beats.on_response(first.attempt, False, sender.now)
     [third] = sender.elapse(0)
-    sender.beats.answered(second.attempt, False, sender.now)
+    sender.beats.on_response(second.attempt, False, sender.now)
     [fourth] = sender.elapse(PATIENCE_S)
     assert fourth.attempt == third.attempt + 1, "it is still unanswered"
 
@@ -126,9 +126,9 @@ def test_a_node_is_let_in_once_clients_can_reach_it_and_it_has_read_its_registra
     host.register()
     host.list_actors()
     host.elapse(1)
-    assert not host.beats and "no gateway listens" in host.node.readiness.reasons()
+    assert not host.beats and "no gateway listens" in host.node.readiness.not_ready_reasons()
     host.connect()
-    assert host.node.readiness.reasons() == ["the controller has not let this node in yet"]
+    assert host.node.readiness.not_ready_reasons() == ["the controller has not let this node in yet"]
     host.settle()
     assert host.node.readiness.ready
 
@@ -137,7 +137,7 @@ def test_a_node_that_was_cut_off_is_fenced_and_let_in_again(host: Host) -> None:
     host.cut = True
     host.elapse(2)
     host.settle()
-    assert host.node.readiness.reasons() == ["the controller has not let this node in yet"]
+    assert host.node.readiness.not_ready_reasons() == ["the controller has not let this node in yet"]
     host.cut = False
     host.elapse(1)
     host.settle()
@@ -334,7 +334,7 @@ def test_one_that_will_not_die_is_reported(host: Host) -> None:
 
 def test_a_drained_request_is_answered_once() -> None:
     sender = Sender()
-    sender.beats.drain(3, 1.0, sender.now)
+    sender.beats.begin_controlled_shutdown(3, 1.0, sender.now)
     [beat] = sender.elapse(0)
     assert beat.message.stopping
     sender.answer(may_stop=True)

@@ -23,7 +23,7 @@ class World:
     def _tell(self, message: m.Message) -> None:
         assert isinstance(message, m.LimitReached)
         self.told += 1
-        self.limits.reached(message, self.now)
+        self.limits.on_limit_reached(message, self.now)
 
     def warnings_after(self, seconds: int) -> list[str]:
         for _ in range(seconds):
@@ -37,13 +37,13 @@ class World:
 def test_refusals_are_named_once_they_have_gone_on_for_ten_seconds() -> None:
     world = World()
     for _ in range(100):
-        world.reports.refused("a.max", "full")
+        world.reports.report_refusal("a.max", "full")
     assert (world.warnings_after(10), world.told) == ([], 1)
-    world.reports.refused("a.max", "full")
-    world.reports.refused("b.max", "full")
+    world.reports.report_refusal("a.max", "full")
+    world.reports.report_refusal("b.max", "full")
     assert world.warnings_after(39) == ["a.max has blocked clients of node 1 for 10 s: full"]
     assert world.warnings_after(1) == []
-    world.reports.refused("a.max", "full")
+    world.reports.report_refusal("a.max", "full")
     assert world.warnings_after(0) == []
 
 
@@ -62,4 +62,4 @@ def test_a_long_wait_is_named_but_many_short_ones_are_not() -> None:
 
 @pytest.mark.parametrize(("mib", "groups"), [(128, 1_000), (1_024, 4_096), (2_560, 10_000), (65_536, 10_000)])
 def test_the_default_limit_on_groups_follows_the_memory(mib: int, groups: int) -> None:
-    assert MemoryBudget(mib * MIB).groups == groups
+    assert MemoryBudget(mib * MIB).max_groups == groups

@@ -334,7 +334,7 @@ def crowd_that_restarts() -> Host:
     host.node.replicas.starts.starts_max = 2
     for group in groups:
         report_exit(host, f"coordinator/{group}")
-    assert host.node.companions.actors.starting == 2
+    assert host.node.companions.actors.starting_count == 2
     return host
 
 

@@ -11,11 +11,11 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.lanes import suspicion
-from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
+from logeion.actors.lanes.lane import Lane, LaneListener, set_process_hello, socket_path
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.controller_lane import ControllerLane
 from logeion.actors.node.machine.events import AnyEvent, Beat
-from logeion.actors.node.voter_lanes import voter_lanes
+from logeion.actors.node.voter_lanes import make_voter_lane_pool
 from logeion.actors.runtime.system import System
 from logeion.wire.errors import NotControllerError
 from tests.harness import waiting_clock
@@ -26,7 +26,7 @@ REGISTRATION = m.RegisterNode(node=1, incarnation="a", directory_id="d", host="l
 @pytest.mark.anyio
 async def test_a_heartbeat_to_a_voter_without_an_address_fails() -> None:
     replies = asyncio.Queue[object]()
-    voter_lanes(System(asyncio.get_running_loop()), dict).call(2, m.Ping(), replies.put_nowait, 2.0)
+    make_voter_lane_pool(System(asyncio.get_running_loop()), dict).call(2, m.Ping(), replies.put_nowait, 2.0)
     assert "no lane to the controller of node 2" in str(await replies.get())
 
 
@@ -38,7 +38,7 @@ def test_a_controller_that_leaves_heartbeats_unanswered_is_suspected(
 
     async def run() -> list[AnyEvent]:
         loop = asyncio.get_running_loop()
-        introduce(m.Hello(actor="controller/1", kind="controller", node=1, pid=os.getpid(), incarnation=7))
+        set_process_hello(m.Hello(actor="controller/1", kind="controller", node=1, pid=os.getpid(), incarnation=7))
         beaten: list[int] = []
 
         def on_lane(lane: Lane) -> None:
@@ -65,10 +65,10 @@ def test_a_controller_that_leaves_heartbeats_unanswered_is_suspected(
             registration=lambda: REGISTRATION,
         )
         partition = Mock()
-        following.relay(partition, 5, Mock())  # before there is a lane
+        following.relay_isr_proposal(partition, 5, Mock())  # before there is a lane
         while not any(isinstance(event, m.NodeRegistered) for event in events):
             await asyncio.sleep(0.002)
-        following.beat(Beat(attempt=1, message=m.Heartbeat(node=1, broker_epoch=1, applied=0), voter=None))
+        following.send_heartbeat(Beat(attempt=1, message=m.Heartbeat(node=1, broker_epoch=1, applied=0), voter=None))
         deadline = loop.time() + 0.3
         while loop.time() < deadline and not any(isinstance(event, m.Suspect) for event in events):
             await asyncio.sleep(0.002)

@@ -14,48 +14,48 @@ def test_only_the_present_deadline_counts() -> None:
 
     def put(who: str, deadline: float | None) -> None:
         known[who] = deadline
-        deadlines.note(who)
+        deadlines.schedule(who)
 
-    assert deadlines.next is None and deadlines.due(9.0) == []
+    assert deadlines.earliest is None and deadlines.pop_due(9.0) == []
     put("a", 3.0)
     put("b", 2.0)
     put("c", 1.0)
-    assert deadlines.next == 1.0
+    assert deadlines.earliest == 1.0
     put("c", None)
     put("b", 4.0)
-    assert deadlines.next == 3.0
+    assert deadlines.earliest == 3.0
     put("a", 3.0)
-    assert deadlines.due(2.9) == []
-    assert deadlines.due(4.0) == ["a", "b"]
-    assert deadlines.next is None
+    assert deadlines.pop_due(2.9) == []
+    assert deadlines.pop_due(4.0) == ["a", "b"]
+    assert deadlines.earliest is None
 
 
 def test_a_deadline_that_is_put_off_is_due_once() -> None:
     known = {"a": 1.0}
     deadlines: Deadlines[str] = Deadlines(known.get)
-    deadlines.note("a")
+    deadlines.schedule("a")
     known["a"] = 2.0
-    deadlines.note("a")
+    deadlines.schedule("a")
     known["a"] = 1.0
-    deadlines.note("a")
-    assert deadlines.due(5.0) == ["a"]
+    deadlines.schedule("a")
+    assert deadlines.pop_due(5.0) == ["a"]
 
 
 def test_an_item_that_is_forgotten_leaves_nothing_behind() -> None:
     deadlines: Deadlines[str] = Deadlines({"a": 500}.get)
-    deadlines.note("a")
+    deadlines.schedule("a")
     assert len(deadlines) == 1 and deadlines.forget("a") and not deadlines.forget("a")
-    assert not deadlines and deadlines.next is None and deadlines.due(1_000) == []
+    assert not deadlines and deadlines.earliest is None and deadlines.pop_due(1_000) == []
 
 
 def test_notes_that_are_dropped_behind_an_earlier_deadline_take_bounded_memory() -> None:
     deadlines: Deadlines[str] = Deadlines({"stays": 100, "busy": 300_000}.get)
-    deadlines.note("stays")
+    deadlines.schedule("stays")
     for _ in range(5 * SLACK):
-        deadlines.note("busy")
+        deadlines.schedule("busy")
         deadlines.forget("busy")
     assert len(deadlines._heap) < 2 * SLACK
-    assert deadlines.due(300_000) == ["stays"]
+    assert deadlines.pop_due(300_000) == ["stays"]
 
 
 def test_a_round_of_pings_asks_its_owner_once_for_whom() -> None:
@@ -69,13 +69,13 @@ def test_a_round_of_pings_asks_its_owner_once_for_whom() -> None:
 
     now = 0.0
     pings = Pings(routine, actors.get, sent.append)
-    pings.begin(now)
+    pings.start_rounds(now)
     while len(sent) < 25:
         now = min(pings.deadlines)
-        pings.elapsed(now)
+        pings.on_timer(now)
         for effect in sent[-1:]:
             assert isinstance(effect, SendPing)
-            pings.ponged(effect.actor, effect.incarnation)
+            pings.on_pong(effect.actor, effect.incarnation)
     assert [effect.actor for effect in sent if isinstance(effect, SendPing)][:20] == list(actors)
     assert len(asked) == 2 and asked[1] - asked[0] >= 0.9 * ROUND_S
 
@@ -83,10 +83,10 @@ def test_a_round_of_pings_asks_its_owner_once_for_whom() -> None:
 def test_who_is_in_no_round_is_pinged_when_it_is_suspected() -> None:
     sent: list[AnyEffect] = []
     pings = Pings(list, {"partition/t-0": 7}.get, sent.append)
-    pings.suspect("partition/t-0", 6, 0.0)
-    pings.suspect("partition/t-1", 7, 0.0)
+    pings.ping_suspect("partition/t-0", 6, 0.0)
+    pings.ping_suspect("partition/t-1", 7, 0.0)
     assert not sent
-    pings.suspect("partition/t-0", 7, 0.0)
+    pings.ping_suspect("partition/t-0", 7, 0.0)
     assert sent == [SendPing(actor="partition/t-0", incarnation=7)]
 
 
@@ -95,6 +95,6 @@ def test_the_next_deadline_costs_the_same_with_many_suspects() -> None:
     for many in (2, 200):
         pings = Pings(list, dict.fromkeys(map(str, range(many)), 1).get, lambda effect: None)
         for actor in range(many):
-            pings.suspect(str(actor), 1, 0.0)
+            pings.ping_suspect(str(actor), 1, 0.0)
         taken.append(operations(lambda pings=pings: min(pings.deadlines)))  # type: ignore[misc]
     assert taken[0] == taken[1]

@@ -192,7 +192,7 @@ class Storm(RuleBasedStateMachine):
         }
         found = {(process.topic_id, process.partition, process.epoch) for process in self.host.processes.values()}
         assert found - idle == wanted
-        assert self.host.node.readiness.ready, self.host.node.readiness.reasons()
+        assert self.host.node.readiness.ready, self.host.node.readiness.not_ready_reasons()
         self.no_epoch_is_used_by_two_starts()
 
 

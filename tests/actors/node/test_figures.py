@@ -8,7 +8,7 @@ from logeion.actors.metadata.image import BrokerChanged, ConfigChanged, Metadata
 from logeion.actors.node.machine.figures import Figures, cluster_metrics, cluster_row, node_metrics
 from logeion.actors.node.monitor.offset_samples import offset_metrics
 from logeion.actors.node.monitor.verdicts import Offsets
-from logeion.console.metrics import pieces
+from logeion.console.metrics import render_in_chunks
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition
 
 
@@ -71,7 +71,7 @@ def values(page: str) -> dict[str, float]:
 
 def test_a_nodes_metrics_count_what_it_leads_and_the_controllers_what_there_is() -> None:
     image = world()
-    mine = values("".join(pieces(node_metrics(image, Figures(1), 1))))
+    mine = values("".join(render_in_chunks(node_metrics(image, Figures(1), 1))))
     manager, controller = "kafka_server_replicamanager", "kafka_controller_kafkacontroller"
     assert mine[f"{manager}_leadercount"] == 2 and mine[f"{manager}_partitioncount"] == 4
     assert mine[f"{manager}_underreplicatedpartitions"] == 2
@@ -79,7 +79,7 @@ def test_a_nodes_metrics_count_what_it_leads_and_the_controllers_what_there_is()
     assert mine[f"{controller}_offlinepartitionscount"] == 1
     assert mine[f"{controller}_activebrokercount"] == 2
     assert mine["kafka_cluster_partition_underminisr.orders.0"] == 0
-    other = values("".join(pieces(node_metrics(image, Figures(2), 1))))
+    other = values("".join(render_in_chunks(node_metrics(image, Figures(2), 1))))
     assert other[f"{controller}_activecontrollercount"] == other[f"{controller}_offlinepartitionscount"] == 0
     assert other[f"{manager}_leadercount"] == 1
 
@@ -94,11 +94,11 @@ def test_the_isr_and_elections_are_counted_where_the_leader_is() -> None:
         msgspec.structs.replace(in_sync(state, 1), leader_epoch=9, recovering=True),
     ):
         for figures in (mine, others):
-            figures.note(image, change)
+            figures.count_partition_change(image, change)
         image.apply(change)
     assert (mine.isr_expands, mine.isr_shrinks, mine.elections, mine.unclean_elections) == (2, 2, 1, 1)
     assert (others.isr_expands, others.isr_shrinks, others.elections) == (0, 0, 0)
-    page = values("".join(pieces(node_metrics(image, mine, 1))))
+    page = values("".join(render_in_chunks(node_metrics(image, mine, 1))))
     assert page["kafka_server_replicamanager_isrshrinks_total"] == 2
     assert page["kafka_controller_controllerstats_uncleanleaderelections_total"] == 1
 
@@ -112,7 +112,7 @@ def test_a_group_lags_by_the_records_that_exist() -> None:
         GroupPositions("between", 0, {ORDERS: [(0, 95)]}),
     ]
     offsets = Offsets(logs={(log.topic_id, log.partition): log for log in logs}, groups=groups)
-    page = values("".join(pieces(offset_metrics(world(), offsets))))
+    page = values("".join(render_in_chunks(offset_metrics(world(), offsets))))
     topic, group = "kafka_topic_partition", "kafka_consumergroup"
     assert (page[f"{topic}_oldest_offset.orders.0"], page[f"{topic}_current_offset.orders.0"]) == (90, 100)
     assert page[f"{group}_current_offset.behind.orders.0"] == 10 and page[f"{group}_lag.behind.orders.0"] == 10
@@ -126,7 +126,7 @@ def test_a_group_lags_by_the_records_that_exist() -> None:
 
 
 def test_the_clusters_metrics_have_kafka_exporters_names() -> None:
-    page = values("".join(pieces(cluster_metrics(world()))))
+    page = values("".join(render_in_chunks(cluster_metrics(world()))))
     assert page["kafka_brokers"] == 2 and page["kafka_broker_info.2.other:9093"] == 1
     assert page["kafka_topic_partitions.orders"] == 3
     assert page["kafka_topic_partition_leader.orders.2"] == -1

@@ -12,7 +12,7 @@ import pytest
 from logeion.actors.messages import CopyRead
 from logeion.actors.node.disk import clean_shutdown, directories
 from logeion.actors.node.repair.copies import Copy
-from logeion.actors.node.repair.service import _lend
+from logeion.actors.node.repair.service import _read_batches_for_peer
 from logeion.actors.storage import identity
 from logeion.errors import ConfigError, StorageError
 from logeion.log.config import LogConfig
@@ -34,18 +34,22 @@ def partition(data_dir: Path, name: str, topic_id: str) -> Path:
 
 
 def test_an_identity_is_made_once_and_joins_one_cluster(tmp_path: Path) -> None:
-    made = identity.load(tmp_path, 1, "d1")
+    made = identity.load_or_create(tmp_path, 1, "d1")
     assert made == identity.Identity(node=1, directory_id="d1")
-    joined = identity.joined(tmp_path, made, "c")
-    assert identity.load(tmp_path, 1, "other") == joined == identity.Identity(node=1, directory_id="d1", cluster_id="c")
+    joined = identity.adopt_cluster_id(tmp_path, made, "c")
+    assert (
+        identity.load_or_create(tmp_path, 1, "other")
+        == joined
+        == identity.Identity(node=1, directory_id="d1", cluster_id="c")
+    )
     with pytest.raises(ConfigError, match="cluster c"):
-        identity.joined(tmp_path, joined, "another")
+        identity.adopt_cluster_id(tmp_path, joined, "another")
 
 
 def test_the_data_of_another_node_is_refused(tmp_path: Path) -> None:
-    identity.load(tmp_path, 1, "d1")
+    identity.load_or_create(tmp_path, 1, "d1")
     with pytest.raises(ConfigError, match="node 1"):
-        identity.load(tmp_path, 2, "d2")
+        identity.load_or_create(tmp_path, 2, "d2")
 
 
 @pytest.mark.parametrize(
@@ -60,38 +64,43 @@ def test_the_data_of_another_node_is_refused(tmp_path: Path) -> None:
 def test_data_of_another_broker_or_a_newer_release_is_refused(tmp_path: Path, text: str, kind: type[Exception]) -> None:
     (tmp_path / "meta.properties").write_text(text)
     with pytest.raises(kind, match=r"meta\.properties"):
-        identity.load(tmp_path, 1, "d")
+        identity.load_or_create(tmp_path, 1, "d")
 
 
 def test_a_deleted_partition_is_put_aside_and_removed(tmp_path: Path) -> None:
     partition(tmp_path, "orders-0", ONE)
-    aside = directories.put_aside(tmp_path, "orders", ONE, 0)
+    aside = directories.rename_aside(tmp_path, "orders", ONE, 0)
     assert aside is not None and aside.is_dir()
     assert not (tmp_path / "orders-0").exists()
-    assert directories.leftovers(tmp_path) == [aside]
+    assert directories.list_pending_deletions(tmp_path) == [aside]
     directories.remove(aside)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_the_directory_of_a_new_topic_of_that_name_is_left_alone(tmp_path: Path) -> None:
     path = partition(tmp_path, "orders-0", TWO)
-    assert directories.put_aside(tmp_path, "orders", ONE, 0) is None
-    assert directories.put_aside(tmp_path, "orders", ONE, 1) is None
+    assert directories.rename_aside(tmp_path, "orders", ONE, 0) is None
+    assert directories.rename_aside(tmp_path, "orders", ONE, 1) is None
     assert path.is_dir()
 
 
 def test_records_of_an_unknown_topic_are_not_deleted_with_a_topic_of_that_name(tmp_path: Path) -> None:
     partition(tmp_path, "orders-0", TWO).joinpath("partition.metadata").write_bytes(b"damaged")
-    aside = directories.put_aside(tmp_path, "orders", ONE, 0)
-    assert directories.kept(tmp_path) == {aside: directories.UNKNOWN_ID} and not directories.leftovers(tmp_path)
+    aside = directories.rename_aside(tmp_path, "orders", ONE, 0)
+    assert directories.list_set_aside_dirs(tmp_path) == {
+        aside: directories.UNKNOWN_ID
+    } and not directories.list_pending_deletions(tmp_path)
     (tmp_path / "orders-0").mkdir()
-    assert [directories.put_aside(tmp_path, "orders", ONE, 0)] == directories.leftovers(tmp_path)
+    assert [directories.rename_aside(tmp_path, "orders", ONE, 0)] == directories.list_pending_deletions(tmp_path)
 
 
 def test_the_directory_of_an_earlier_topic_lends_nothing_for_a_repair() -> None:
     log = open_log(MemoryDisk())
     append(log, b"old")
-    assert _lend(Copy(("f" * 32, 0), "orders-0", log.store, LogConfig(), []), Mock(offset=0, end=1)) == CopyRead()
+    assert (
+        _read_batches_for_peer(Copy(("f" * 32, 0), "orders-0", log.store, LogConfig(), []), Mock(offset=0, end=1))
+        == CopyRead()
+    )
 
 
 def test_strays_are_found_by_their_topic_and_keep_their_bytes(tmp_path: Path) -> None:
@@ -99,40 +108,40 @@ def test_strays_are_found_by_their_topic_and_keep_their_bytes(tmp_path: Path) ->
     (tmp_path / "run").mkdir()
     (tmp_path / "notes-1").mkdir()
     partition(tmp_path, "__cluster_metadata-0", TWO)
-    [found] = directories.partitions(tmp_path)
+    [found] = directories.list_partition_dirs(tmp_path)
     assert found == directories.Found(path, ONE, 7)
-    first = directories.put_aside(tmp_path, found.topic, ONE, 7, names.STRAY)
+    first = directories.rename_aside(tmp_path, found.topic, ONE, 7, names.STRAY)
     assert first == tmp_path / f"a-b.{ONE}-7.stray"
     partition(tmp_path, "a-b-7", ONE)
-    second = directories.put_aside(tmp_path, found.topic, ONE, 7, names.STRAY)
-    assert first != second and directories.kept(tmp_path) == {first: ONE, second: ONE}
+    second = directories.rename_aside(tmp_path, found.topic, ONE, 7, names.STRAY)
+    assert first != second and directories.list_set_aside_dirs(tmp_path) == {first: ONE, second: ONE}
     assert (first / f"{0:020d}.log").read_bytes() == b"x"
 
 
 def test_a_failed_directory_is_kept_under_another_name_and_the_next_replaces_it(tmp_path: Path) -> None:
     for content in (b"first", b"second"):
         partition(tmp_path, "orders-0", ONE).joinpath("note").write_bytes(content)
-        aside = directories.put_aside(tmp_path, "orders", ONE, 0, directories.FAILED)
+        aside = directories.rename_aside(tmp_path, "orders", ONE, 0, directories.FAILED)
         assert aside is not None and aside.name == f"{ONE}-0.failed"
         assert aside.joinpath("note").read_bytes() == content
-    assert not directories.leftovers(tmp_path), "nothing of it is deleted at the next start"
+    assert not directories.list_pending_deletions(tmp_path), "nothing of it is deleted at the next start"
 
 
 def test_a_clean_stop_is_told_once_and_only_of_this_directory(tmp_path: Path) -> None:
-    assert not clean_shutdown.take(tmp_path, "d1")
-    clean_shutdown.leave(tmp_path, "d1")
-    assert clean_shutdown.take(tmp_path, "d1")
-    assert not clean_shutdown.take(tmp_path, "d1"), "a crash after this start is no clean stop"
-    clean_shutdown.leave(tmp_path, "d2")
-    assert not clean_shutdown.take(tmp_path, "d1"), "that was another's"
+    assert not clean_shutdown.consume_marker(tmp_path, "d1")
+    clean_shutdown.sync_and_write_marker(tmp_path, "d1")
+    assert clean_shutdown.consume_marker(tmp_path, "d1")
+    assert not clean_shutdown.consume_marker(tmp_path, "d1"), "a crash after this start is no clean stop"
+    clean_shutdown.sync_and_write_marker(tmp_path, "d2")
+    assert not clean_shutdown.consume_marker(tmp_path, "d1"), "that was another's"
 
 
 def test_a_power_cut_after_a_start_does_not_bring_the_mark_of_a_clean_stop_back() -> None:
     disk, data_dir = MemoryDisk(), Path("/data")
-    clean_shutdown.leave(data_dir, "d1", disk)
+    clean_shutdown.sync_and_write_marker(data_dir, "d1", disk)
     for clean in (True, False):
         disk.crash_host("lost", "lost")
-        assert clean_shutdown.take(data_dir, "d1", disk) == clean
+        assert clean_shutdown.consume_marker(data_dir, "d1", disk) == clean
 
 
 class Counting(Files):
@@ -152,10 +161,10 @@ def test_a_clean_stop_syncs_the_logs_that_nobody_has_closed_and_nothing_else(tmp
     (closed / names.CLEAN_SHUTDOWN).touch()
     (tmp_path / "of somebody else").write_bytes(b"x")
     files = Counting()
-    clean_shutdown.leave(tmp_path, "d1", files)
+    clean_shutdown.sync_and_write_marker(tmp_path, "d1", files)
     wanted = {str(path) for path in crashed.iterdir()} | {str(tmp_path / "clean-shutdown.tmp")}
     assert sorted(files.synced) == sorted(wanted)
-    assert clean_shutdown.take(tmp_path, "d1")
+    assert clean_shutdown.consume_marker(tmp_path, "d1")
 
 
 class Broken(Files):
@@ -165,20 +174,20 @@ class Broken(Files):
 
 def test_a_stop_is_not_clean_if_something_could_not_be_synced(tmp_path: Path) -> None:
     partition(tmp_path, "crashed-0", ONE)
-    clean_shutdown.leave(tmp_path, "d1", Broken())
-    assert not clean_shutdown.take(tmp_path, "d1")
+    clean_shutdown.sync_and_write_marker(tmp_path, "d1", Broken())
+    assert not clean_shutdown.consume_marker(tmp_path, "d1")
 
 
 class AllAtOnce(Counting):
     """A file system that can be synced as a whole. The file ``unwritten`` did not reach the device."""
 
-    def can_sync_all(self, path: str) -> bool:
+    def can_sync_file_system(self, path: str) -> bool:
         return True
 
-    def sync_all(self, path: str) -> None:
+    def sync_file_system(self, path: str) -> None:
         self.synced.append("all")
 
-    def check_written(self, fd: int) -> None:
+    def check_writeback_error(self, fd: int) -> None:
         if os.readlink(f"/proc/self/fd/{fd}").endswith("/unwritten"):
             raise OSError(errno.EIO, "Input/output error")
 
@@ -186,9 +195,9 @@ class AllAtOnce(Counting):
 def test_many_logs_share_the_last_sync_and_each_file_still_tells_its_error(tmp_path: Path) -> None:
     logs = [partition(tmp_path, f"resting-{number}", ONE) for number in range(clean_shutdown.FEW + 1)]
     files = AllAtOnce()
-    clean_shutdown.leave(tmp_path, "d1", files)
+    clean_shutdown.sync_and_write_marker(tmp_path, "d1", files)
     assert files.synced == ["all", str(tmp_path / "clean-shutdown.tmp")]
-    assert clean_shutdown.take(tmp_path, "d1")
+    assert clean_shutdown.consume_marker(tmp_path, "d1")
     (logs[7] / "unwritten").write_bytes(b"records")
-    clean_shutdown.leave(tmp_path, "d1", files)
-    assert not clean_shutdown.take(tmp_path, "d1")
+    clean_shutdown.sync_and_write_marker(tmp_path, "d1", files)
+    assert not clean_shutdown.consume_marker(tmp_path, "d1")

@@ -83,12 +83,12 @@ def test_replicas_that_are_down_are_told_in_requests_of_limited_size(monkeypatch
     monkeypatch.setattr(grants, "TOGETHER_MAX", 2)
     told = down_reports.DownReports()
     for partition in range(5):
-        told.wish(("t", partition), lost=False)
+        told.queue_report(("t", partition), lost=False)
     sizes = []
-    while (request := told.request(1, 1, lambda key: 3)) is not None:
+    while (request := told.next_request(1, 1, lambda key: 3)) is not None:
         sizes.append([replica.partition for replica in request.replicas])
-        told.answered(7)
-        assert len(told.settled(7)) == len(sizes[-1])
+        told.on_response(7)
+        assert len(told.finish_if_applied(7)) == len(sizes[-1])
     assert sizes == [[0, 1], [2, 3], [4]]
 
 
@@ -111,7 +111,7 @@ def test_a_list_that_tells_nothing_new_costs_little(monkeypatch: pytest.MonkeyPa
     host.create("t", 20)
     host.settle()
     looked_at: list[object] = []
-    monkeypatch.setattr(host.node.replicas.starts, "want", looked_at.append)
-    monkeypatch.setattr(host.node.companions, "follow", lambda key, now: looked_at.append(key))
+    monkeypatch.setattr(host.node.replicas.starts, "queue_start", looked_at.append)
+    monkeypatch.setattr(host.node.companions, "on_leader_changed", lambda key, now: looked_at.append(key))
     host.list_actors(host.node.outbox.listing)
     assert not looked_at

@@ -110,7 +110,7 @@ def test_a_list_that_a_predecessor_asked_for_says_nothing_of_our_starts(host: Ho
 @pytest.mark.parametrize("lost", ["all", "the topic", "the cluster"])
 def test_a_snapshot_of_former_times_or_of_another_cluster_removes_nothing(host: Host, lost: str) -> None:
     """A controller that has just started, and reaches nobody of the quorum, may know nothing at all."""
-    records = [] if lost == "all" else host.controller.image.records()
+    records = [] if lost == "all" else host.controller.image.snapshot_records()
     offset = 0 if lost == "all" else len(host.log)
     if lost == "the cluster":
         records, offset = [ClusterCreated(cluster_id="another")], len(host.log) + 100
@@ -417,7 +417,7 @@ def test_configs_that_changed_unheard_reach_the_running_actor_by_a_snapshot_befo
         )
     )
     host.fence(2)
-    records = host.controller.image.records()
+    records = host.controller.image.snapshot_records()
     sent = host.node.step(m.Committed(offset=0, next_offset=len(host.log), records=records, snapshot=True), 0)
     told = [effect.message for effect in sent if isinstance(effect, Tell)]
     assert isinstance(told[0], m.Configure) and told[0].configs["min.insync.replicas"] == "2"
@@ -429,7 +429,7 @@ def test_a_gateway_that_comes_back_is_told_who_runs(host: Host) -> None:
     host.settle()
     host.told.clear()
     host.step(Parted(actor=GATEWAY.actor, incarnation=0))
-    assert "no gateway listens" in host.node.readiness.reasons()
+    assert "no gateway listens" in host.node.readiness.not_ready_reasons()
     host.step(GATEWAY)
     assert sorted(running(host)) == [(0, 0), (1, 0)]
 
@@ -499,7 +499,7 @@ def test_an_old_list_does_not_make_anybody_disappear(host: Host) -> None:
 
 
 def test_a_list_that_was_asked_for_before_a_start_says_nothing_of_it(host: Host) -> None:
-    host.node.outbox.ask_list()
+    host.node.outbox.request_actor_list()
     number = host.node.outbox.listing
     host.create("orders")
     host.settle()

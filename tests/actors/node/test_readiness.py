@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from logeion.actors.messages import QuorumDescribed, VoterState
 from logeion.actors.metadata.image import BrokerChanged, BrokerRegistered, MetadataImage, PartitionChanged, TopicCreated
-from logeion.actors.node.machine.readiness import COMPARISONS_S, Readiness, voter_lag
+from logeion.actors.node.machine.readiness import COMPARISONS_S, Readiness, voter_lag_reasons
 from tests.actors.node.host_world import Host
 
 COMPARED = PartitionChanged(
@@ -28,28 +28,28 @@ def cluster(*running):
 
 def test_the_announcement_waits_for_a_leader_that_is_about_to_be_elected():
     image, readiness = cluster(1, 2, 3)
-    assert readiness.ready and not readiness.may_announce(3, 0.0)
+    assert readiness.ready and not readiness.may_announce_ready(3, 0.0)
     image.apply(replace(COMPARED, leader=2, isr=[2]))
-    assert readiness.may_announce(3, 0.1)
+    assert readiness.may_announce_ready(3, 0.1)
 
 
 def test_a_comparison_that_never_ends_does_not_prevent_the_start():
     _, readiness = cluster(1, 2, 3)
-    assert not readiness.may_announce(3, 5.0)
-    assert readiness.may_announce(3, 5.0 + COMPARISONS_S)
+    assert not readiness.may_announce_ready(3, 5.0)
+    assert readiness.may_announce_ready(3, 5.0 + COMPARISONS_S)
 
 
 @pytest.mark.parametrize(("nodes", "announced"), [(1, True), (3, False)])
 def test_only_a_command_that_starts_a_node_waits_for_that_node(nodes, announced):
     _, readiness = cluster(1, 2)
-    assert readiness.may_announce(nodes, 0.0) == announced
+    assert readiness.may_announce_ready(nodes, 0.0) == announced
 
 
 @pytest.fixture
 def host():
     """Node 1 follows node 2, and is in sync."""
     host = Host()
-    assert "not registered with the controller" in host.node.readiness.out_of_sync()
+    assert "not registered with the controller" in host.node.readiness.out_of_sync_reasons()
     host.connect()
     host.join(2)
     host.join(3)
@@ -74,30 +74,30 @@ def host():
 def test_a_node_is_in_sync_unless_its_own_replica_lags(host, change, in_sync):
     host.change("orders", **change)
     host.catch_up()
-    assert host.node.readiness.out_of_sync() == ([] if in_sync else ["replica/orders-0 is not in sync"])
+    assert host.node.readiness.out_of_sync_reasons() == ([] if in_sync else ["replica/orders-0 is not in sync"])
 
 
 def test_a_node_stays_in_sync_while_it_takes_over_from_a_failed_leader(host):
     host.fence(2)
     host.catch_up()
-    assert host.node.readiness.reasons() and not host.node.readiness.out_of_sync()
+    assert host.node.readiness.not_ready_reasons() and not host.node.readiness.out_of_sync_reasons()
 
 
 def test_the_only_replica_is_not_in_sync_before_it_runs(host):
     host.create("alone", replicas=[1])
     host.catch_up()
-    assert host.node.readiness.out_of_sync() == ["partition/alone-0 is not running"]
+    assert host.node.readiness.out_of_sync_reasons() == ["partition/alone-0 is not running"]
     host.settle()
-    assert not host.node.readiness.out_of_sync()
+    assert not host.node.readiness.out_of_sync_reasons()
 
 
 def test_a_fenced_node_is_not_in_sync(host):
     host.fence(1)
     host.catch_up()
-    assert host.node.readiness.out_of_sync() == ["the controller has not let this node in yet"]
+    assert host.node.readiness.out_of_sync_reasons() == ["the controller has not let this node in yet"]
 
 
 def test_a_voter_has_caught_up_when_it_stores_what_its_node_has_applied_and_is_not_blank():
     voters = [VoterState(voter=1, end=50), VoterState(voter=2, end=49), VoterState(voter=3, end=60, blank=True)]
     quorum = QuorumDescribed(leader=5, term=1, committed=60, voters=voters, observers=[VoterState(voter=4, end=0)])
-    assert [node for node in (1, 2, 3, 4) if voter_lag(node, 50, quorum)] == [2, 3]
+    assert [node for node in (1, 2, 3, 4) if voter_lag_reasons(node, 50, quorum)] == [2, 3]

@@ -230,8 +230,10 @@ def test_what_was_assigned_elsewhere_while_the_host_was_down_is_removed(host: Ho
 @pytest.mark.parametrize("proven", [True, False])
 def test_a_snapshot_without_a_topic_removes_it_only_with_proof_of_the_deletion(host: Host, proven: bool) -> None:
     topic_id = orders(host, [2, 1])
-    image = host.controller.image.restored([*host.controller.image.records(), TopicDeleted(topic_id=topic_id)])
-    records = [record for record in image.records() if proven or not isinstance(record, TopicDeleted)]
+    image = host.controller.image.build_from_snapshot(
+        [*host.controller.image.snapshot_records(), TopicDeleted(topic_id=topic_id)]
+    )
+    records = [record for record in image.snapshot_records() if proven or not isinstance(record, TopicDeleted)]
     host.step(m.Committed(offset=0, next_offset=len(host.log), records=records, snapshot=True))
     host.step(m.ActorExited(actor=FOLLOWER, incarnation=host.node.state.actors[FOLLOWER].incarnation, status=-9))
     assert [directory.stray for directory in host.removing] == [not proven]

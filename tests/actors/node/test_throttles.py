@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors.metadata import image as md
-from logeion.actors.node.machine.throttles import NOBODY, Shares, shares, throttle_of
+from logeion.actors.node.machine.throttles import NOBODY, Shares, count_throttled_replicas, replica_throttle_rate
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
 from tests.harness.metadata_records import broker_record, partition_record
 
@@ -33,7 +33,7 @@ def throttle(node: int, *configs: Setting, partitions: tuple[md.PartitionChanged
     """What the replica of partition 0 may fetch; all of them but the leader's are behind."""
     partitions = partitions or (state(0, [1, 2], [1], 1),)
     image = image_of(*configs, partitions=partitions)
-    return throttle_of(image, image.topics[ORDERS], partitions[0], node, shares(image))
+    return replica_throttle_rate(image, image.topics[ORDERS], partitions[0], node, count_throttled_replicas(image))
 
 
 def topic(key: str, value: str) -> Setting:
@@ -91,9 +91,9 @@ def test_a_share_is_never_nothing_because_nothing_means_no_limit() -> None:
 def test_who_cannot_fetch_takes_nothing_of_it() -> None:
     moving = (state(0, [1, 2, 3], [1], 1), state(1, [1, 2, 3], [], -1))
     image = image_of(topic("leader", "*"), topic("follower", "*"), partitions=moving)
-    assert shares(image) == Shares({2: 1, 3: 1}, {1: 2})
+    assert count_throttled_replicas(image) == Shares({2: 1, 3: 1}, {1: 2})
     image.apply(md.BrokerChanged(node=3, broker_epoch=3, fenced=True))
-    assert shares(image) == Shares({2: 1}, {1: 1})
+    assert count_throttled_replicas(image) == Shares({2: 1}, {1: 1})
 
 
 def test_without_a_throttled_topic_nothing_is_counted() -> None:
@@ -102,7 +102,7 @@ def test_without_a_throttled_topic_nothing_is_counted() -> None:
     image.apply(
         md.ConfigChanged(resource="topic", name="orders", key="follower.replication.throttled.replicas", value=None)
     )
-    assert image.throttled == set() and shares(image) == NOBODY
+    assert image.throttled == set() and count_throttled_replicas(image) == NOBODY
     gone = image_of(topic("follower", "*"))
     gone.apply(md.TopicDeleted(topic_id=ORDERS))
-    assert gone.throttled == set() and shares(gone) == NOBODY
+    assert gone.throttled == set() and count_throttled_replicas(gone) == NOBODY

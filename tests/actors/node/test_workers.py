@@ -55,7 +55,7 @@ class Bench:
         """Sort what the workers' part has decided."""
         self.heard += self.workers.news
         self.workers.news.clear()
-        for order in self.outbox.take():
+        for order in self.outbox.pop_effects():
             match order:
                 case StartWorker():
                     self.forked.append(order)
@@ -68,18 +68,18 @@ class Bench:
 
     def start(self, *partitions: int) -> None:
         for partition in partitions:
-            self.workers.start(start(partition), self.now)
+            self.workers.start_actor(start(partition), self.now)
         self.take()
 
     def up(self, worker: StartWorker, *running: m.ActorEntry) -> None:
         """The worker's process connects, and says who runs in it."""
         started = m.ActorStarted(actor=worker.actor, incarnation=worker.incarnation, pid=7)
-        self.workers.processes.started(started, self.now)
-        self.workers.greeted(hello(worker), self.now)
-        self.workers.heard(worker.actor, worker.incarnation, m.ActorsListed(actors=list(running)), self.now)
+        self.workers.processes.on_actor_started(started, self.now)
+        self.workers.on_worker_connected(hello(worker), self.now)
+        self.workers.on_worker_message(worker.actor, worker.incarnation, m.ActorsListed(actors=list(running)), self.now)
         change = m.StateChanged(state="running")
         reported = Reported(actor=worker.actor, incarnation=worker.incarnation, change=change)
-        self.workers.processes.reported(reported, self.now)
+        self.workers.processes.on_state_reported(reported, self.now)
         self.take()
 
     def exits(self) -> list[tuple[str, int]]:
@@ -114,10 +114,12 @@ def test_with_a_worker_all_its_actors_have_ended_and_only_then() -> None:
         bench.up(worker)
     bench.heard.clear()
     first = bench.forked[0]
-    bench.workers.parted(Parted(actor=first.actor, incarnation=first.incarnation), bench.now)
+    bench.workers.on_worker_disconnected(Parted(actor=first.actor, incarnation=first.incarnation), bench.now)
     bench.take()
     assert bench.exits() == []  # the process may still write
-    bench.workers.exited(m.ActorExited(actor=first.actor, incarnation=first.incarnation, status=-9), bench.now)
+    bench.workers.on_worker_exit_report(
+        m.ActorExited(actor=first.actor, incarnation=first.incarnation, status=-9), bench.now
+    )
     bench.take()
     assert bench.exits() == [("partition/orders-0", -9), ("partition/orders-2", -9)]
     bench.start(0)
@@ -129,7 +131,7 @@ def test_a_start_that_was_lost_with_the_lane_is_told_as_an_exit() -> None:
     bench.start(0)
     (worker,) = bench.forked
     bench.up(worker)
-    bench.workers.parted(Parted(actor=worker.actor, incarnation=worker.incarnation), bench.now)
+    bench.workers.on_worker_disconnected(Parted(actor=worker.actor, incarnation=worker.incarnation), bench.now)
     bench.start(1)  # waits for the next lane
     bench.heard.clear()
     bench.told.clear()
@@ -153,15 +155,15 @@ def test_a_new_node_hears_of_all_actors_at_once_whatever_comes_first() -> None:
         )
         said = m.ActorsListed(actors=[entry(0), entry(1)], highest=99)
         if early:
-            bench.workers.greeted(hello(worker), 0.0)
-            bench.workers.heard(worker.actor, worker.incarnation, said, 0.0)
-            bench.workers.listed(listed, 0.0)
+            bench.workers.on_worker_connected(hello(worker), 0.0)
+            bench.workers.on_worker_message(worker.actor, worker.incarnation, said, 0.0)
+            bench.workers.on_processes_listed(listed, 0.0)
         else:
-            bench.workers.listed(listed, 0.0)
+            bench.workers.on_processes_listed(listed, 0.0)
             bench.take()
             assert bench.heard == []  # who runs in the worker is not known yet
-            bench.workers.greeted(hello(worker), 0.0)
-            bench.workers.heard(worker.actor, worker.incarnation, said, 0.0)
+            bench.workers.on_worker_connected(hello(worker), 0.0)
+            bench.workers.on_worker_message(worker.actor, worker.incarnation, said, 0.0)
         bench.take()
         (found,) = bench.heard
         assert [actor.actor for actor in found.actors] == [
@@ -177,14 +179,14 @@ def test_an_end_is_told_to_the_worker_or_answered_at_once() -> None:
     bench = Bench(most=1)
     bench.start(0, 1)
     actor = "partition/orders-1"
-    bench.workers.stop(Stop(actor=actor, incarnation=1, force=True), bench.now)
+    bench.workers.stop_actor(Stop(actor=actor, incarnation=1, force=True), bench.now)
     bench.take()
     assert bench.exits() == [(actor, 0)]  # no worker had heard of it
     bench.up(bench.forked[0])
     stop = Stop(actor="partition/orders-0", incarnation=1, force=False)
-    bench.workers.stop(stop, bench.now)
-    bench.workers.stop(msgspec.structs.replace(stop, incarnation=8), bench.now)
-    bench.workers.stop(Stop(actor="gateway/1", incarnation=3, force=True), bench.now)
+    bench.workers.stop_actor(stop, bench.now)
+    bench.workers.stop_actor(msgspec.structs.replace(stop, incarnation=8), bench.now)
+    bench.workers.stop_actor(Stop(actor="gateway/1", incarnation=3, force=True), bench.now)
     bench.take()
     assert bench.told[-1].what == stop
     assert bench.exits() == [("partition/orders-0", 0)]  # the one of incarnation 8 was never there
@@ -194,11 +196,11 @@ def test_an_end_is_told_to_the_worker_or_answered_at_once() -> None:
 def test_a_group_index_is_an_actor_of_its_worker() -> None:
     bench = Bench(most=1)
     index = msgspec.structs.replace(start(0), actor="index/__consumer_offsets-0", kind="index")
-    bench.workers.start(index, bench.now)
+    bench.workers.start_actor(index, bench.now)
     bench.take()
     bench.up(bench.forked[0])
-    bench.workers.listed(m.ActorsListed(actors=[]), bench.now)
-    bench.workers.stop(Stop(actor=index.actor, incarnation=1, force=True), bench.now)
+    bench.workers.on_processes_listed(m.ActorsListed(actors=[]), bench.now)
+    bench.workers.stop_actor(Stop(actor=index.actor, incarnation=1, force=True), bench.now)
     bench.take()
     assert bench.told[-1].worker == "worker/1.1" and not bench.to_supervisor
     (listed,) = [message for message in bench.heard if isinstance(message, m.ActorsListed)]
@@ -211,9 +213,9 @@ def test_an_empty_worker_ends_after_a_while() -> None:
     (worker,) = bench.forked
     bench.up(worker)
     gone = m.ActorExited(actor="partition/orders-0", incarnation=1, status=0)
-    bench.workers.heard(worker.actor, worker.incarnation, gone, bench.now)
+    bench.workers.on_worker_message(worker.actor, worker.incarnation, gone, bench.now)
     assert bench.workers.deadlines == [EMPTY_S]
-    bench.workers.elapsed(EMPTY_S)
+    bench.workers.on_timer(EMPTY_S)
     bench.take()
     assert bench.to_supervisor == [Stop(actor=worker.actor, incarnation=worker.incarnation, force=False)]
     bench.start(1)
@@ -226,7 +228,7 @@ def test_a_worker_that_ends_by_itself_gets_no_more_actors() -> None:
     (worker,) = bench.forked
     bench.up(worker)
     ends = Reported(actor=worker.actor, incarnation=worker.incarnation, change=m.StateChanged(state="stopping"))
-    bench.workers.processes.reported(ends, bench.now)
+    bench.workers.processes.on_state_reported(ends, bench.now)
     bench.start(1)
     assert len(bench.forked) == 2 and len(bench.told) == 1
     assert bench.workers.processes.deadline is not None  # that of the new worker: the old one may take its time
@@ -240,9 +242,9 @@ def test_a_new_lane_whose_predecessor_has_not_closed_is_asked_first_who_runs() -
     (worker,) = bench.forked
     bench.up(worker)
     bench.heard.clear()
-    bench.workers.greeted(hello(worker), bench.now)
+    bench.workers.on_worker_connected(hello(worker), bench.now)
     bench.start(1)
-    bench.workers.heard(
+    bench.workers.on_worker_message(
         worker.actor, worker.incarnation, m.ActorsListed(actors=[entry(0)]), bench.now
     )  # said before it could know of 1
     bench.take()
@@ -256,15 +258,17 @@ def test_the_last_words_of_a_dead_worker_do_not_hide_where_an_actor_is() -> None
     for worker in bench.forked:
         bench.up(worker)
     dead, other = bench.forked
-    bench.workers.heard(
+    bench.workers.on_worker_message(
         other.actor, other.incarnation, m.ActorExited(actor="partition/orders-1", incarnation=1), bench.now
     )
-    bench.workers.exited(m.ActorExited(actor=dead.actor, incarnation=dead.incarnation, status=-9), bench.now)
-    bench.workers.start(start(0, incarnation=2), bench.now)
-    bench.workers.heard(dead.actor, dead.incarnation, m.ActorsListed(actors=[entry(0)]), bench.now)
-    bench.workers.parted(Parted(actor=dead.actor, incarnation=dead.incarnation), bench.now)
+    bench.workers.on_worker_exit_report(
+        m.ActorExited(actor=dead.actor, incarnation=dead.incarnation, status=-9), bench.now
+    )
+    bench.workers.start_actor(start(0, incarnation=2), bench.now)
+    bench.workers.on_worker_message(dead.actor, dead.incarnation, m.ActorsListed(actors=[entry(0)]), bench.now)
+    bench.workers.on_worker_disconnected(Parted(actor=dead.actor, incarnation=dead.incarnation), bench.now)
     bench.take()
-    place = bench.workers.place_of("partition/orders-0")
+    place = bench.workers.worker_of("partition/orders-0")
     assert place is not None and place.actor == other.actor
 
 
@@ -281,7 +285,7 @@ def moved_after(bench, worker, load, leaders):
     """The partitions that are asked to move after this report."""
     bench.moves.clear()
     report = m.WorkerBusy(load=load, leaders={start(number).actor: share for number, share in leaders.items()})
-    bench.workers.heard(bench.forked[worker].actor, bench.forked[worker].incarnation, report, bench.now)
+    bench.workers.on_worker_message(bench.forked[worker].actor, bench.forked[worker].incarnation, report, bench.now)
     bench.take()
     assert all(move.actor == bench.forked[worker].actor for move in bench.moves)
     return [move.message.actor for move in bench.moves]
@@ -290,7 +294,7 @@ def moved_after(bench, worker, load, leaders):
 def test_a_leader_with_a_queue_stays_in_its_busy_worker():
     bench = two_workers()
     queue = msgspec.structs.replace(start(0), actor=f"queue/{start(0).actor.partition('/')[2]}/mail", kind="queue")
-    bench.workers.start(queue, bench.now)
+    bench.workers.start_actor(queue, bench.now)
     bench.take()
     assert moved_after(bench, 0, 0.9, {0: 0.45, 2: 0.2}) == [start(2).actor]
 
@@ -315,7 +319,7 @@ def test_a_busy_worker_gives_up_the_leader_that_evens_the_loads_best():
     assert moved_after(bench, 0, 0.9, {0: 0.55, 2: 0.35}) == [], "one move at a time"
     bench.now += FRESH_S
     exited = m.ActorExited(actor="partition/orders-2", incarnation=1, status=EXIT_MOVED)
-    bench.workers.heard(bench.forked[0].actor, bench.forked[0].incarnation, exited, bench.now)
+    bench.workers.on_worker_message(bench.forked[0].actor, bench.forked[0].incarnation, exited, bench.now)
     bench.start(2)
     assert bench.told[-1].worker == "worker/1.2" and bench.told[-1].what.moved
 
@@ -347,4 +351,4 @@ def test_the_machine_asks_for_an_epoch_in_the_step_in_which_a_leaders_worker_has
     assert isinstance(host.told[-1], m.PartitionStopped) and isinstance(host.to_controller[0], m.GrantEpochs)
     host.answer_grant()
     assert isinstance(host.to_supervisor[-1], StartWorker)
-    assert host.node.workers.place_of(first.actor).waiting[first.actor].epoch == first.epoch + 1
+    assert host.node.workers.worker_of(first.actor).waiting[first.actor].epoch == first.epoch + 1

@@ -87,11 +87,11 @@ def mail(ticket: str, acks: int = ALL, deadline: float = 60.0) -> Mail:
 def append(machine: Machine, now: float, *items: Mail) -> list[Effect]:
     """Take these batches of ten records each, and write what the machine wants written."""
     effects: list[Effect] = []
-    for effect in machine.take(list(items)):
+    for effect in machine.admit_batches(list(items)):
         if isinstance(effect, Write):
             end = machine.offsets.end
             results = [Written(end + 10 * n, end + 10 * n + 9) for n in range(len(effect.batches))]
-            effects += machine.written(effect.batches, results, end + 10 * len(effect.batches), now)
+            effects += machine.on_written(effect.batches, results, end + 10 * len(effect.batches), now)
         else:
             effects.append(effect)
     return effects
@@ -100,12 +100,12 @@ def append(machine: Machine, now: float, *items: Mail) -> list[Effect]:
 def follow(machine: Machine, *nodes: int, now: float = 0.0) -> None:
     """These have fetched up to the leader's end, durably, and are parked there."""
     for node in nodes:
-        machine.fetched(f"lane{node}", fetch(node, machine.offsets.end), now)
+        machine.on_follower_fetch(f"lane{node}", fetch(node, machine.offsets.end), now)
 
 
 def persist(machine: Machine, node: int, end: int, now: float = 0.0, **changes: Any) -> list[Effect]:
     """The follower fetches at ``end``, and has it all on disk."""
-    return machine.fetched(f"lane{node}", fetch(node, end, **changes), now)
+    return machine.on_follower_fetch(f"lane{node}", fetch(node, end, **changes), now)
 
 
 def with_3_behind() -> Machine:

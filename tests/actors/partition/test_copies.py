@@ -60,7 +60,9 @@ async def test_the_rules_for_producers_do_not_apply_to_a_copy(tmp_path: Path) ->
     async with serving(tmp_path, logeion_mirror="east", **rules) as (leader, lane, _):
         batches = [source(offset, leader_epoch=1) for offset in range(3)]
         await copy(lane, 0, *batches)
-        assert leader.log.active.read(0, leader.log.size) == b"".join(batches), "one segment, though they are old"
+        assert leader.log.active_segment.read(0, leader.log.size) == b"".join(batches), (
+            "one segment, though they are old"
+        )
 
 
 @running
@@ -118,7 +120,7 @@ async def test_open_transactions_are_aborted_when_the_mark_goes_even_after_a_ful
             leader.configure({})
             assert (leader.log.last_stable_offset, leader.log.end_offset) == (2, 3)
         await until(lambda: leader.log.last_stable_offset == 4)
-        assert [(abort.producer_id, abort.first_offset) for abort in leader.log.aborts.ending_from(0)] == [
+        assert [(abort.producer_id, abort.first_offset) for abort in leader.log.aborts.read_aborts_from(0)] == [
             (7 | COPIED_PRODUCER, 2)
         ]
         assert not ended
@@ -145,5 +147,5 @@ async def test_two_producers_of_a_promoted_source_may_get_one_id(tmp_path: Path)
         snapshot.unlink()
     async with serving(tmp_path, epoch=2) as (leader, _, _):
         await until(lambda: leader.log.last_stable_offset == 4)
-        assert [abort.first_offset for abort in leader.log.aborts.ending_from(0)] == [2]
+        assert [abort.first_offset for abort in leader.log.aborts.read_aborts_from(0)] == [2]
     assert not verify(tmp_path / "t-0").problems

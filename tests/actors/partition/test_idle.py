@@ -43,7 +43,7 @@ def test_a_record_waits_no_longer_for_a_first_fetch_than_for_any_other() -> None
 def test_a_follower_whose_lane_has_closed_stays_until_a_record_waits_for_it() -> None:
     machine = leader()
     follow(machine, 2, 3)
-    machine.lane_closed("lane3", 1.0)
+    machine.on_lane_closed("lane3", 1.0)
     assert machine.tick(10.0) == []
     append(machine, 10.0, mail("a"))
     follow(machine, 2, now=10.0)

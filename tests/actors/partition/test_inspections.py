@@ -88,10 +88,10 @@ async def test_a_trim_waits_for_its_turn_and_spares_the_records_that_came_after_
     async with serving(tmp_path, logeion_flush="os") as (service, lane, _ended):
         pacer = service.upkeep.compaction.pacer
         await ask(lane, append(), SMALL)
-        with patch.object(pacer, "begin") as begin:
+        with patch.object(pacer, "run_or_enqueue") as begin:
             trimmed = ask(lane, m.TrimLog(epoch=1, offset=-1))
             assert (await ask(lane, append(), SMALL)).base_offset == 1 and not trimmed.done()
-        pacer.begin(*begin.call_args.args)
+        pacer.run_or_enqueue(*begin.call_args.args)
         assert (await trimmed).low_watermark == 1
 
 
@@ -100,10 +100,10 @@ async def test_a_resting_log_wakes_in_its_turn_and_keeps_the_order_of_its_batche
     async with serving(tmp_path, logeion_flush="os") as (service, lane, _ended):
         pacer = service.upkeep.compaction.pacer
         pacer.turn_s = 0.0
-        assert service.rest() or service.rest()
-        with patch.object(pacer, "_plan"):
+        assert service.close_files_if_idle() or service.close_files_if_idle()
+        with patch.object(pacer, "_schedule_time_slice"):
             asked = [ask(lane, append(), SMALL) for _ in range(3)]
             await lane.request(m.Watch(epoch=1, offset=-1), timeout_s=20)
-            assert service.log.resting
-        pacer._plan()
+            assert service.log.is_suspended
+        pacer._schedule_time_slice()
         assert [(await request).base_offset for request in asked] == [0, 1, 2]

@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.lanes.lane import Lane, dial, introduce, socket_path
+from logeion.actors.lanes.lane import Lane, dial, set_process_hello, socket_path
 from logeion.actors.messages.exit_codes import EXIT_MOVED, EXIT_STORAGE
 from logeion.actors.partition import moving
 from logeion.actors.partition.actor import PartitionShell
@@ -97,7 +97,7 @@ class World:
             slice=slice(*replicas),
             moved=moved,
         )
-        introduce(spec.hello())
+        set_process_hello(spec.build_hello())
         system = OwnSystem(self.loop, Config())
         system.statuses = []
         leader = Leader(spec, system, shared_of(system), self.openings)
@@ -148,7 +148,7 @@ def test_a_leader_whose_move_is_called_off_joins_the_journal_again(
     async def body(world: World) -> None:
         leader, lane = await world.leader(), await world.lane()
         await fill_journal(leader, lane)
-        leader.move()
+        leader.move_to_other_worker()
         await until(lambda: not list(world.directory.glob("*.journal")))
         await fill_journal(leader, lane)
         assert leader.system.statuses == []
@@ -165,7 +165,7 @@ def test_a_leader_moves_without_its_journal_and_the_next_one_opens_and_syncs_una
     async def body(world: World) -> None:
         leader, lane = await world.leader(), await world.lane()
         await fill_journal(leader, lane)
-        leader.move()
+        leader.move_to_other_worker()
         await until(lambda: leader.system.statuses == [EXIT_MOVED] and not list(world.directory.glob("*.journal")))
         leader.serving.close(clean=False)
         leader = await world.leader(moved=True)
@@ -243,7 +243,7 @@ def test_logs_that_are_needed_together_are_opened_a_few_in_each_turn_of_the_loop
         several = Openings(timed_loop, lambda: False)
         loop.call_soon(count)
         for _ in range(40):
-            several.need(Mock(loop=loop, open_now=lambda: loop.call_soon(lambda: opened.append(turn[0]))))
+            several.open_soon(Mock(loop=loop, open_now=lambda: loop.call_soon(lambda: opened.append(turn[0]))))
         while len(opened) < 40:
             await asyncio.sleep(0)
         assert list(Counter(opened).values()) == turns
@@ -264,17 +264,17 @@ def test_a_busy_leader_that_ends_without_closing_its_log_writes_its_watermark(
         for _ in range(commits.BUSY_STEPS + 1):
             await lane.request(m.Append(epoch=3, acks=-1, timeout_ms=60_000), [batch(b"x")], timeout_s=60)
         log = leader.serving.log
-        assert log.store.decoded(names.STATE, State.decode).high_watermark < log.end_offset
+        assert log.store.read_decoded(names.STATE, State.decode).high_watermark < log.end_offset
         if end == "move":
-            leader.move()
+            leader.move_to_other_worker()
             await until(lambda: leader.system.statuses == [EXIT_MOVED])
         elif end == "damage":
             with pytest.raises(Ended):
-                leader.fatal(DamageError("a flipped bit", log.store.directory))
+                leader.exit_with_error(DamageError("a flipped bit", log.store.directory))
         else:
             leader.open_logs = Mock(closing_many=True)
             await leader.stop()
-        assert log.store.decoded(names.STATE, State.decode).high_watermark == log.end_offset
+        assert log.store.read_decoded(names.STATE, State.decode).high_watermark == log.end_offset
         leader.serving.close(clean=False)
 
     in_world(tmp_path, body)

@@ -14,7 +14,7 @@ from unittest import mock
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.lanes.lane import Lane, RefusedError, dial, introduce
+from logeion.actors.lanes.lane import Lane, RefusedError, dial, set_process_hello
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.runtime.loop.turns import new_loop
@@ -44,7 +44,7 @@ async def serving(
     hello = m.Hello(
         actor="partition/t-0", kind="partition", node=1, pid=os.getpid(), topic_id=TOPIC, partition=0, epoch=epoch
     )
-    introduce(hello)
+    set_process_hello(hello)
     ended: list[StorageError] = []
     named = {name.replace("_", "."): value for name, value in configs.items()}
     log = Log.open(tmp_path / "t-0", LogConfig.from_topic(named), now_ms=0, topic_id=TOPIC)
@@ -129,12 +129,12 @@ async def test_a_full_disk_is_a_retriable_error_after_which_appends_resume(tmp_p
 
         full = Full()
         leader.log.store.files = full
-        leader.log.active.store.files = full
+        leader.log.active_segment.store.files = full
         with pytest.raises(RefusedError) as refused:
             await lane.request(append(), [batch(b"no room")], timeout_s=60)
         assert refused.value.code == Code.KAFKA_STORAGE_ERROR and "No space left" in refused.value.reason
         leader.log.store.files = files
-        leader.log.active.store.files = files
+        leader.log.active_segment.store.files = files
         reply = await lane.request(append(), [batch(b"after")], timeout_s=60)
         assert isinstance(reply, m.Appended) and reply.base_offset == 1
         assert ended == []
@@ -163,7 +163,7 @@ async def test_deleted_records_move_the_start_and_gateways_alone_are_told(tmp_pa
     """Others expect nothing that they have not asked for: they would close the lane."""
     async with serving(tmp_path) as (_leader, lane, _ended):
         told: list[object] = []
-        introduce(m.Hello(actor="gateway/1", kind="gateway", node=1, pid=os.getpid()))
+        set_process_hello(m.Hello(actor="gateway/1", kind="gateway", node=1, pid=os.getpid()))
         other = await dial(
             asyncio.get_running_loop(), tmp_path / "p.sock", on_message=lambda _l, _r, message, _f: told.append(message)
         )
@@ -197,7 +197,7 @@ UNSYNCED = {"cleanup_policy": "compact", "segment_bytes": "2000", "logeion_flush
 
 async def until_due(leader: LeaderService) -> None:
     """Compaction takes only synced segments, and a thread syncs them after the appends are answered."""
-    while leader.log.synced_end < leader.log.active.base or not is_due(leader.log, time.time_ns() // 1_000_000):
+    while leader.log.synced_end < leader.log.active_segment.base or not is_due(leader.log, time.time_ns() // 1_000_000):
         await asyncio.sleep(0.001)
 
 
@@ -250,7 +250,7 @@ async def test_a_compaction_that_cannot_be_undone_ends_the_replica(tmp_path: Pat
         leader.upkeep.compaction.begin()
         while not ended:
             await asyncio.sleep(0.01)
-        assert leader.log.failed is not None
+        assert leader.log.fatal_error is not None
         leader.log.store.files = Files()
 
 
@@ -273,7 +273,7 @@ async def sync_without_descriptors(tmp_path: Path, call: str) -> None:
         asked = asyncio.ensure_future(lane.request(append(), [batch(b"unsynced")], timeout_s=60))
         while not ended:
             await asyncio.sleep(0.01)
-        assert "Too many open files" in str(ended[0]) and not leader.lost
+        assert "Too many open files" in str(ended[0]) and not leader.is_log_fenced
         assert not asked.done() and leader.machine.high_watermark == 1
         asked.cancel()
         leader.log.store.files = Files()
@@ -286,7 +286,7 @@ async def test_a_fenced_log_ends_the_replica_even_if_a_full_disk_fenced_it(tmp_p
     async with serving(tmp_path) as (leader, lane, ended):
         error = StorageError("the log is fenced", leader.log.store.path("x"))
         error.__cause__ = OSError(errno.ENOSPC, "No space left on device")
-        leader.log.durability.fail(error)
+        leader.log.durability.fence_log(error)
         with pytest.raises(RefusedError) as refused:
             await lane.request(append(), [batch(b"never")], timeout_s=60)
         assert refused.value.code == Code.KAFKA_STORAGE_ERROR

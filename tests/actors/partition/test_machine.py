@@ -38,12 +38,12 @@ def mail(ticket: str, *, acks: int = ALL, epoch: int = 7, deadline: float = 1.0)
 
 def test_all_that_waits_is_one_write_and_one_sync_and_answered_together() -> None:
     machine = leader()
-    first = machine.take([mail("a"), mail("b"), mail("c")])
+    first = machine.admit_batches([mail("a"), mail("b"), mail("c")])
     assert [type(effect) for effect in first] == [Write]
     assert isinstance(first[0], Write) and len(first[0].batches) == 3
-    after = machine.written(first[0].batches, [Written(0, 9), Written(10, 19), Written(20, 29)], 30, 0.0)
+    after = machine.on_written(first[0].batches, [Written(0, 9), Written(10, 19), Written(20, 29)], 30, 0.0)
     assert after == [Sync()]
-    done = machine.synced(30, 0.0)
+    done = machine.on_synced(30, 0.0)
     assert done[0] == Commit(30)
     assert answers(done) == {"a": 0, "b": 10, "c": 20}
 
@@ -68,7 +68,7 @@ def test_nothing_is_acknowledged_before_its_sync_not_even_acks_1() -> None:
     machine = leader()
     assert answers(append(machine, 0.0, mail("one", acks=LEADER), mail("all"))) == {}
     assert machine.high_watermark == 0
-    assert answers(machine.synced(20, 0.0)) == {"one": 0, "all": 10}
+    assert answers(machine.on_synced(20, 0.0)) == {"one": 0, "all": 10}
 
 
 def test_acks_0_is_answered_as_soon_as_it_is_written() -> None:
@@ -81,14 +81,14 @@ def test_one_sync_is_under_way_at_a_time_and_the_next_covers_all_that_came_meanw
     assert append(machine, 0.0, mail("a")) == [Sync()]
     assert append(machine, 0.0, mail("b")) == []
     assert append(machine, 0.0, mail("c")) == []
-    effects = machine.synced(10, 0.0)
+    effects = machine.on_synced(10, 0.0)
     assert Sync() in effects and answers(effects) == {"a": 0}
-    assert answers(machine.synced(30, 0.0)) == {"b": 10, "c": 20}
+    assert answers(machine.on_synced(30, 0.0)) == {"b": 10, "c": 20}
 
 
 @pytest.mark.parametrize("epoch", [6, 8])
 def test_an_append_of_another_epoch_is_refused_and_names_the_current_one(epoch: int) -> None:
-    effects = leader().take([mail("a", epoch=epoch)])
+    effects = leader().admit_batches([mail("a", epoch=epoch)])
     assert len(effects) == 1
     answer = effects[0]
     assert isinstance(answer, Refuse)
@@ -96,15 +96,15 @@ def test_an_append_of_another_epoch_is_refused_and_names_the_current_one(epoch: 
 
 
 def test_acks_of_2_is_refused_as_invalid() -> None:
-    assert answers(leader().take([mail("a", acks=2)])) == {"a": -Code.INVALID_REQUIRED_ACKS}
+    assert answers(leader().admit_batches([mail("a", acks=2)])) == {"a": -Code.INVALID_REQUIRED_ACKS}
 
 
 def test_a_refused_batch_leaves_its_neighbours_alone() -> None:
     machine = leader(durable=False)
     batches = [mail("a"), mail("gap"), mail("b")]
-    machine.take(batches)
+    machine.admit_batches(batches)
     results = [Written(0, 9), errors.OutOfOrderSequenceNumberError("sequence 7 after 3"), Written(10, 19)]
-    assert answers(machine.written(batches, results, 20, 0.0)) == {
+    assert answers(machine.on_written(batches, results, 20, 0.0)) == {
         "a": 0,
         "gap": -Code.OUT_OF_ORDER_SEQUENCE_NUMBER,
         "b": 10,
@@ -115,20 +115,20 @@ def test_a_duplicate_of_an_uncommitted_batch_waits_for_the_watermark_like_its_fi
     machine = leader()
     append(machine, 0.0, mail("first"), mail("second"))
     duplicate = [mail("again")]
-    machine.take(duplicate)
-    assert answers(machine.written(duplicate, [Written(0, 9)], 20, 0.0)) == {}
-    assert answers(machine.synced(10, 0.0)) == {"first": 0, "again": 0}
-    assert answers(machine.synced(20, 0.0)) == {"second": 10}
+    machine.admit_batches(duplicate)
+    assert answers(machine.on_written(duplicate, [Written(0, 9)], 20, 0.0)) == {}
+    assert answers(machine.on_synced(10, 0.0)) == {"first": 0, "again": 0}
+    assert answers(machine.on_synced(20, 0.0)) == {"second": 10}
 
 
 def test_an_append_that_waits_too_long_times_out_and_its_records_stay() -> None:
     machine = leader()
     append(machine, 0.0, mail("a", deadline=0.5), mail("b", deadline=0.9))
-    assert machine.waiting and machine.deadline is not None and machine.deadline <= 0.5
+    assert machine.has_pending_appends and machine.deadline is not None and machine.deadline <= 0.5
     assert machine.tick(0.499) == []
     assert answers(machine.tick(0.5)) == {"a": -7}
-    assert answers(machine.synced(20, 0.6)) == {"b": 10}
-    assert machine.offsets.end == 20 and not machine.waiting
+    assert answers(machine.on_synced(20, 0.6)) == {"b": 10}
+    assert machine.offsets.end == 20 and not machine.has_pending_appends
     machine.tick(1.0)
     assert machine.deadline is None
 
@@ -136,66 +136,66 @@ def test_an_append_that_waits_too_long_times_out_and_its_records_stay() -> None:
 def test_a_leader_whose_epoch_is_over_refuses_all_that_waits_and_all_that_comes() -> None:
     machine = leader()
     append(machine, 0.0, mail("a"), mail("b", acks=LEADER))
-    machine.watch("lane", "w", 7, 0)
+    machine.watch_high_watermark("lane", "w", 7, 0)
     later = Slice(
         topic_id="", partition=0, leader=2, leader_epoch=8, partition_epoch=3, replicas=[1, 2], isr=[2], broker_epoch=1
     )
-    effects = machine.slice_changed(later, 0.0)
+    effects = machine.on_slice_changed(later, 0.0)
     assert answers(effects) == {"a": -6, "b": -6, "w": -6}
     assert effects[-1] == Resigned()
     assert answers(append(machine, 0.0, mail("late"))) == {"late": -6}
-    assert answers(machine.watch("lane", "w2", 7, 0)) == {"w2": -6}
-    assert machine.synced(20, 0.0) == [] and machine.high_watermark == 0
+    assert answers(machine.watch_high_watermark("lane", "w2", 7, 0)) == {"w2": -6}
+    assert machine.on_synced(20, 0.0) == [] and machine.high_watermark == 0
 
 
 def test_a_duplicate_of_a_committed_batch_is_answered_at_once() -> None:
     machine = leader(durable=False)
     append(machine, 0.0, mail("first"))
     duplicate = [mail("again")]
-    machine.take(duplicate)
-    assert answers(machine.written(duplicate, [Written(0, 9)], 10, 0.0)) == {"again": 0}
+    machine.admit_batches(duplicate)
+    assert answers(machine.on_written(duplicate, [Written(0, 9)], 10, 0.0)) == {"again": 0}
 
 
 def test_what_an_earlier_epoch_left_unsynced_is_synced_before_the_watermark_reaches_it() -> None:
     machine = leader(end=50, synced_end=30, high_watermark=30)
     assert machine.start(0.0) == [Sync()]
     with pytest.raises(errors.OffsetNotAvailableError):
-        machine.latest()
-    assert machine.synced(50, 0.0) == [Commit(50)]
-    assert machine.latest() == 50
+        machine.latest_offset()
+    assert machine.on_synced(50, 0.0) == [Commit(50)]
+    assert machine.latest_offset() == 50
 
 
 @pytest.mark.parametrize(("written", "end"), [(Written(50, 59), 60), (Written(40, 49), 50)], ids=["new", "duplicate"])
 def test_committed_records_of_an_earlier_epoch_share_the_sync_of_the_first_append(written: Written, end: int) -> None:
     machine, first = leader(end=50, synced_end=30, high_watermark=50), [mail("first", acks=1)]
-    assert machine.start(0.0) == [] and machine.latest() == 50
-    machine.take(first)
-    assert machine.written(first, [written], end, 0.0) == [Sync()]
-    assert answers(machine.synced(end, 0.0)) == {"first": end - 10}
+    assert machine.start(0.0) == [] and machine.latest_offset() == 50
+    machine.admit_batches(first)
+    assert machine.on_written(first, [written], end, 0.0) == [Sync()]
+    assert answers(machine.on_synced(end, 0.0)) == {"first": end - 10}
     assert machine.sync_inherited() == []
 
 
 def test_a_watch_is_answered_when_the_watermark_passes_its_offset() -> None:
     machine = leader(durable=False)
-    assert machine.watch("lane", "w", 7, 0) == []
+    assert machine.watch_high_watermark("lane", "w", 7, 0) == []
     effects = append(machine, 0.0, mail("a"))
     assert Notify("w") in effects
-    assert machine.watch("lane", "w2", 7, 3) == [Notify("w2")]
-    assert machine.watch("lane", "w3", 7, -1) == [Notify("w3")]
+    assert machine.watch_high_watermark("lane", "w2", 7, 3) == [Notify("w2")]
+    assert machine.watch_high_watermark("lane", "w3", 7, -1) == [Notify("w3")]
 
 
 def test_a_new_watch_of_a_lane_replaces_its_old_one_and_lanes_do_not_disturb_each_other() -> None:
     machine = leader(durable=False)
-    assert machine.watch("x", "x1", 7, 0) == []
-    assert machine.watch("y", "y1", 7, 15) == []
-    assert machine.watch("x", "x2", 7, 5) == [Notify("x1")]
+    assert machine.watch_high_watermark("x", "x1", 7, 0) == []
+    assert machine.watch_high_watermark("y", "y1", 7, 15) == []
+    assert machine.watch_high_watermark("x", "x2", 7, 5) == [Notify("x1")]
     assert [effect for effect in append(machine, 0.0, mail("a")) if isinstance(effect, Notify)] == [Notify("x2")]
-    machine.lane_closed("y", 0.0)
+    machine.on_lane_closed("y", 0.0)
     assert [effect for effect in append(machine, 0.0, mail("b")) if isinstance(effect, Notify)] == []
 
 
 def test_a_watch_of_another_epoch_is_refused() -> None:
-    assert answers(leader().watch("lane", "w", 6, 0)) == {"w": -6}
+    assert answers(leader().watch_high_watermark("lane", "w", 6, 0)) == {"w": -6}
 
 
 def test_deleting_records_stops_at_the_watermark() -> None:
@@ -217,7 +217,7 @@ def test_deleting_records_is_tried_again_until_a_new_leader_has_the_old_watermar
     assert machine.trim_target(60) == 60
     with pytest.raises(errors.OffsetOutOfRangeError):
         machine.trim_target(101)
-    machine.synced(100, 0.0)
+    machine.on_synced(100, 0.0)
     assert machine.trim_target(offset) == 100
 
 
@@ -251,10 +251,10 @@ def test_no_batch_of_a_writer_passes_a_refused_one(lacking: str) -> None:
     first, second, again = (Mail("a", 7, ALL, 1.0, None, "group", 1, attempt) for attempt in (1, 1, 2))
     if lacking == "replicas":
         machine.progress.min_isr = 2
-        machine.take([first])
+        machine.admit_batches([first])
         machine.progress.min_isr = 1
     else:
-        machine.written([first], [errors.KafkaStorageError("full")], 0, 0.0)
+        machine.on_written([first], [errors.KafkaStorageError("full")], 0, 0.0)
     assert answers(append(machine, 0.0, second)) == {"a": refused}
     assert answers(append(machine, 0.0, again)) == {"a": 0}
     machine.open_writer("next", "o", 7, "group", 2)
@@ -264,7 +264,7 @@ def test_no_batch_of_a_writer_passes_a_refused_one(lacking: str) -> None:
 def come_and_go(machine, incarnations) -> None:
     for number in incarnations:
         assert machine.open_writer(number, "o", 7, f"group-{number}", number) == [Answer("o", WriterOpened(end=0))]
-        machine.lane_closed(number, 0.0)
+        machine.on_lane_closed(number, 0.0)
 
 
 def test_writers_that_have_ended_take_no_memory() -> None:

@@ -16,7 +16,7 @@ from logeion.actors.messages import Hello, Message, WatchEnded
 from logeion.actors.partition.publisher import NOTICES, Publisher
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.sections import NodeSection
-from logeion.actors.storage.bell import BellReader, slot_of
+from logeion.actors.storage.bell import BellReader, partition_slot
 from logeion.actors.storage.leader_state import StateReader, decode
 from logeion.log.disk.files import Files
 from logeion.log.formats.names import LEADER_STATE
@@ -47,20 +47,20 @@ class World:
             files=self.files, chance=Random(1), config=Config(node=NodeSection(gateways=gateways))
         )
         self.publisher = Publisher(system, hello, str(folder), folder)
-        self.publisher.begin(state(0))
+        self.publisher.publish_first_state(state(0))
         assert self.rung(), "a gateway may still watch the leader before"
 
     def rung(self) -> bool:
-        return bool(self.bell_reader.rung([slot_of(TOPIC, 0)]))
+        return bool(self.bell_reader.poll_changed_slots([partition_slot(TOPIC, 0)]))
 
     def meet(self, kind: str = "gateway", node: int = 1) -> Any:
         lane: Any = Peer(kind, node)
-        self.publisher.met(lane)
+        self.publisher.on_lane_opened(lane)
         return lane
 
     def watcher(self) -> Any:
         lane = self.meet()
-        self.publisher.watch(lane)
+        self.publisher.add_watcher(lane)
         return lane
 
     def file(self) -> tuple[int, bool]:
@@ -110,7 +110,7 @@ def test_the_bell_rings_as_long_as_another_lane_can_carry_answers(world: World, 
     other = world.meet(kind, node)
     assert world.rung(), "a notice may be on its way"
     assert world.rings_for(1) and not other.told
-    world.publisher.parted(other)
+    world.publisher.on_lane_closed(other)
     assert not world.rings_for(2)
 
 
@@ -127,7 +127,7 @@ def test_the_bell_rings_for_the_first_state_that_a_watcher_misses(world: World, 
     gateway = world.watcher()
     assert not any(world.rings_for(end) for end in range(1, NOTICES + 1))
     if lane_closes:
-        world.publisher.parted(gateway)
+        world.publisher.on_lane_closed(gateway)
     assert world.rings_for(NOTICES + 1) and state(NOTICES + 1) not in gateway.told
 
 
@@ -135,7 +135,7 @@ def test_a_lane_that_opens_after_a_watchers_has_closed_is_rung_for(world: World)
     """The last notice may be lost, and the new lane may be told that its batch is a duplicate."""
     gateway = world.watcher()
     assert not world.rings_for(1)
-    world.publisher.parted(gateway)
+    world.publisher.on_lane_closed(gateway)
     world.meet(node=2)
     assert world.rung()
 
@@ -171,9 +171,9 @@ def test_a_busy_leader_with_one_lane_marks_its_file_once_and_goes_on_with_its_no
     world.meet("replica", 2)
     for end in (1, 2, 3):
         world.publisher.publish(state(end), busy=True)
-        assert world.file() == (1, True) and not world.publisher.unheard
+        assert world.file() == (1, True) and not world.publisher.can_skip_publish
     assert gateway.told == [state(1), state(2), state(3)] and not world.rung()
-    world.publisher.catch_up(state(3))
+    world.publisher.write_deferred_state(state(3))
     assert world.file() == (3, False) and world.rung() and len(gateway.told) == 3
 
 
@@ -199,17 +199,17 @@ def test_the_bell_rings_for_the_first_missed_state_also_after_the_file_has_caugh
     for end in range(1, NOTICES + 1):
         world.publisher.publish(state(end), busy=True)
     if lane_closes:
-        world.publisher.parted(gateway)
+        world.publisher.on_lane_closed(gateway)
     world.meet(node=2)
-    world.publisher.catch_up(state(NOTICES))
+    world.publisher.write_deferred_state(state(NOTICES))
     assert world.rings_for(NOTICES + 1)
 
 
 def test_the_gateway_is_told_if_the_deferred_file_cannot_be_written(world: World, tmp_path: Path) -> None:
     gateway = world.meet()
     world.publisher.publish(state(1), busy=True)
-    assert world.publisher.unheard
+    assert world.publisher.can_skip_publish
     with mock.patch.object(world.files, "pwritev", side_effect=OSError(errno.ENOSPC, "full")):
-        world.publisher.catch_up(state(2))
+        world.publisher.write_deferred_state(state(2))
     assert gateway.told == [state(2)] and world.rung() and not (tmp_path / LEADER_STATE).read_bytes()
     assert not world.publisher.deferred

@@ -56,7 +56,7 @@ async def test_only_the_first_batch_is_verified_and_the_others_keep_their_order(
         assert await peer.verified(peer.write(0), peer.write(1), peer.write(2)) == [0, 1, 2]
         assert await peer.write(3) == 3
         assert [await peer.offset(at, committed) for at in (-1, 5) for committed in (False, True)] == [4, 0, 0, -1]
-        assert leader.described().last_stable == 0
+        assert leader.describe_log().last_stable == 0
         assert [await peer.abort(), await peer.write(3), await peer.offset(-1, True)] == [4, 3, 5]
         assert peer.questions.empty()
 

@@ -17,7 +17,7 @@ from logeion.actors.partition import inspections, validation
 from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import Config
 from logeion.log.config import LogConfig
-from logeion.schemas.framing import VALUE_HEADER, prefix
+from logeion.schemas.framing import VALUE_HEADER, encode_schema_prefix
 from logeion.wire.records import Record, build_batch
 from tests.actors.partition.test_inspections import answers_before, ask
 from tests.actors.partition.test_leader import append, running, serving
@@ -65,7 +65,12 @@ async def validating(tmp_path: Path) -> AsyncIterator[World]:
 @running
 async def test_batches_keep_their_order_while_one_waits_and_a_verdict_is_asked_for_once(tmp_path: Path) -> None:
     async with validating(tmp_path) as world:
-        sent = [world.send(value, sequence=at) for at, value in enumerate([prefix(1), None, prefix(2), prefix(1)])]
+        sent = [
+            world.send(value, sequence=at)
+            for at, value in enumerate(
+                [encode_schema_prefix(1), None, encode_schema_prefix(2), encode_schema_prefix(1)]
+            )
+        ]
         assert (await ask(world.lane, m.FindOffset(epoch=1, timestamp=-1))).offset == 0
         assert [(await world.judge(1, 2)).uses[0].schema_id for _ in range(2)] == [1, 2]
         assert [(await reply).base_offset for reply in sent] == [0, 1, 2, 3]
@@ -74,12 +79,12 @@ async def test_batches_keep_their_order_while_one_waits_and_a_verdict_is_asked_f
 @running
 async def test_no_batch_passes_one_of_its_producer_that_the_registry_could_not_judge(tmp_path: Path) -> None:
     async with validating(tmp_path) as world:
-        first, second = world.send(prefix(1), sequence=0), world.send(None, sequence=1)
+        first, second = world.send(encode_schema_prefix(1), sequence=0), world.send(None, sequence=1)
         lane, _, _ = await world.questions.get()
         lane.close()
         assert [(await first).code, (await second).code] == [Code.NOT_ENOUGH_REPLICAS, Code.NOT_ENOUGH_REPLICAS]
         assert "schema registry cannot check the records now" in (await first).reason
-        again = [world.send(prefix(1), sequence=0), world.send(None, sequence=1)]
+        again = [world.send(encode_schema_prefix(1), sequence=0), world.send(None, sequence=1)]
         await world.judge(1)
         assert [(await reply).base_offset for reply in again] == [0, 1]
 
@@ -88,7 +93,11 @@ async def test_no_batch_passes_one_of_its_producer_that_the_registry_could_not_j
 async def test_a_schema_that_only_the_missing_writer_could_judge_holds_up_no_other(tmp_path: Path) -> None:
     async with validating(tmp_path) as world:
         with patch.object(validation, "WRITER_PAUSE_S", 3600):
-            unknown, again, good = world.send(prefix(9)), world.send(prefix(9)), world.send(prefix(1))
+            unknown, again, good = (
+                world.send(encode_schema_prefix(9)),
+                world.send(encode_schema_prefix(9)),
+                world.send(encode_schema_prefix(1)),
+            )
             await world.judge()
             lane, request, _ = await world.questions.get()
             lane.reply(request, m.Refused(code=Code.REQUEST_TIMED_OUT, reason="no writer"))
@@ -99,17 +108,19 @@ async def test_a_schema_that_only_the_missing_writer_could_judge_holds_up_no_oth
                 0,
             ]
         with patch.object(inspections, "LATE_S", -3600):
-            assert "waited too long" in (await world.send(prefix(1))).reason
+            assert "waited too long" in (await world.send(encode_schema_prefix(1))).reason
 
 
 @running
 async def test_only_the_writers_word_refuses_a_record_and_the_refusal_names_it(tmp_path: Path) -> None:
     async with validating(tmp_path) as world:
-        late = world.send(prefix(1))
+        late = world.send(encode_schema_prefix(1))
         assert [(await world.judge()).fresh, (await world.judge(1)).fresh] == [False, True]
         assert (await late).base_offset == 0
-        headers = [(VALUE_HEADER, prefix(2)), ("other", b""), (VALUE_HEADER, prefix(GUID))]
-        refused = world.send(prefix(1), prefix(2), b"{}", Record(value=b"bare", headers=headers))
+        headers = [(VALUE_HEADER, encode_schema_prefix(2)), ("other", b""), (VALUE_HEADER, encode_schema_prefix(GUID))]
+        refused = world.send(
+            encode_schema_prefix(1), encode_schema_prefix(2), b"{}", Record(value=b"bare", headers=headers)
+        )
         await world.judge(GUID), await world.judge()
         assert ((await refused).code, [number for number, _ in (await refused).records]) == (
             Code.INVALID_RECORD,
@@ -123,7 +134,7 @@ async def test_a_verdict_is_forgotten_and_a_batch_has_a_limit_of_schemas(tmp_pat
     async with validating(tmp_path) as world:
         with patch.object(validation, "VERDICT_S", 0):
             for _ in range(2):
-                refused = world.send(*map(prefix, range(101)))
+                refused = world.send(*map(encode_schema_prefix, range(101)))
                 assert len((await world.judge(*range(101))).uses) == 100
                 assert "more than 100 schemas" in (await refused).records[0][1]
 
@@ -139,10 +150,10 @@ async def test_the_leader_answers_others_while_it_reads_many_records_and_headers
 @running
 async def test_a_node_without_a_registry_refuses_and_one_whose_registry_is_away_lets_retry(tmp_path: Path) -> None:
     async with serving(tmp_path, logeion_value_payload_validation="true") as (_, lane, _ended):
-        refused = await World(lane).send(prefix(1))
+        refused = await World(lane).send(encode_schema_prefix(1))
         assert refused.code == Code.INVALID_RECORD and "set registry.port" in refused.reason
         with patch.object(System, "config", WITH_REGISTRY):
-            assert (await World(lane).send(prefix(1))).code == Code.NOT_ENOUGH_REPLICAS
+            assert (await World(lane).send(encode_schema_prefix(1))).code == Code.NOT_ENOUGH_REPLICAS
 
 
 def test_confluents_and_redpandas_settings_mean_the_same() -> None:

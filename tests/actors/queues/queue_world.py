@@ -48,7 +48,7 @@ class World:
         self.epoch = 0
         self.ledger = Ledger(0)
         self.machine = QueueMachine(m.QueueProgress(0), QueueSettings(**settings), self.now)
-        self.log = self.ledger.open("lane", hello(), m.OpenProgress(group="g")).records
+        self.log = self.ledger.open_writer("lane", hello(), m.OpenProgress(group="g")).records
         self.store(whole=True)
         self.append(*sizes)
 
@@ -79,17 +79,17 @@ class World:
 
     def wait(self, ms: int) -> None:
         self.now += ms
-        self.machine.elapsed(self.now)
+        self.machine.on_timer(self.now)
 
     def store(self, *, whole: bool = False) -> None:
-        message = m.StoreProgress(progress=self.machine.take_changes(whole=whole), whole=whole)
-        self.log += self.ledger.store("lane", 1, message).records
+        message = m.StoreProgress(progress=self.machine.pop_changes(whole=whole), whole=whole)
+        self.log += self.ledger.store_progress("lane", 1, message).records
 
     def change_leaders(self) -> None:
         """Store the changes. Then the Queue and its store end, and new ones go on from the log."""
         self.store()
         self.ledger, self.epoch = replayed(self.log), self.epoch + 1
-        step = self.ledger.open("lane", hello(self.epoch), m.OpenProgress(group="g"))
+        step = self.ledger.open_writer("lane", hello(self.epoch), m.OpenProgress(group="g"))
         self.log += step.records
         opened = step.answer
         assert opened.progress is not None

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from logeion.actors import messages as m
-from logeion.actors.queues.batches import BETWEEN_MAX, Batches, joined
+from logeion.actors.queues.batches import BETWEEN_MAX, Batches, merge_adjacent_spans
 from logeion.actors.queues.machine import QueueMachine
 from logeion.actors.rules.queue_settings import QueueSettings
 from logeion.actors.runtime.system import System
@@ -42,7 +42,7 @@ class Partition:
         end = log.sync()
         log.advance_high_watermark(end)
         stable = (log.last_stable_offset, *log.watermark.stable_position()) if log.last_stable_offset < end else ()
-        places = dict(zip(("segment", "position"), log.watermark.position(), strict=True))
+        places = dict(zip(("segment", "position"), log.watermark.file_position(), strict=True))
         places |= dict(zip(("unstable_from", "stable_segment", "stable_position"), stable, strict=False))
         return m.Advanced(
             epoch=1,
@@ -67,12 +67,12 @@ class Partition:
         self.log.append(batch, read_header(batch), epoch=1, now_ms=NOW)
 
     def fetch(self, *, read_committed: bool = False) -> list[tuple[int, int, int]]:
-        self.batches.learn(self.state())
+        self.batches.update_log_state(self.state())
         self.batches.refresh(read_committed=read_committed)
-        self.batches.begin(self.machine.end)
+        self.batches.begin_acquisition(self.machine.end)
         wish = m.Acquire(member="a", max_records=500, max_bytes=1 << 20)
-        ranges, spans = self.machine.acquire(wish, "lane", self.batches.at, 0)
-        self.spans = joined(spans, wish.max_bytes)
+        ranges, spans = self.machine.acquire(wish, "lane", self.batches.batch_at, 0)
+        self.spans = merge_adjacent_spans(spans, wish.max_bytes)
         return ranges
 
     def sent(self) -> list[int] | None:
@@ -80,7 +80,7 @@ class Partition:
         view, offsets = LogView(self.directory), []
         try:
             for span in self.spans:
-                piece = view.span(span.segment, span.identity, span.position, span.size, span.first_offset)
+                piece = view.reopen_range(span.segment, span.identity, span.position, span.size, span.first_offset)
                 if piece is None:
                     return None
                 offsets += [record.offset for record in read_records(piece.read(), max_bytes=1 << 20, control=True)]
@@ -122,7 +122,7 @@ def test_a_span_is_outdated_after_a_compaction_and_the_next_fetch_skips_the_hole
     compact(partition.log, NOW)
     assert partition.sent() is None
     partition.machine.return_unsent("a", ranges)
-    partition.batches.forget()
+    partition.batches.clear_header_cache()
     assert partition.fetch() == [(0, 0, 1), (3, 3, 1), (5, 5, 1)]
     assert partition.sent() == [0, 3, 5] and not partition.machine.ready.all
 
@@ -133,7 +133,7 @@ def test_a_page_keeps_its_file_open_so_that_no_later_file_gets_its_identity(part
     (_, file), *_ = partition.batches._pages
     partition.batches._view.close()
     assert file is not None and Files().identity(file.fd) == partition.spans[0].identity
-    partition.batches.forget()
+    partition.batches.clear_header_cache()
     assert file.fd == -1
 
 
@@ -160,7 +160,7 @@ def test_a_cold_page_is_read_by_a_thread_and_then_used(partition: Partition, mon
 def test_spans_are_joined_within_one_file_and_within_the_limit_of_bytes() -> None:
     def sizes(max_bytes: int, *places: tuple[int, int]) -> list[int]:
         spans = [m.FileSpan(segment, (1, segment), position, 10, 0) for segment, position in places]
-        return [span.size for span in joined(spans, max_bytes)]
+        return [span.size for span in merge_adjacent_spans(spans, max_bytes)]
 
     assert sizes(1, (0, 0), (0, 10), (1, 20)) == [20, 10]
     assert sizes(35, (0, 0), (0, 15), (0, 26)) == [25, 10]

@@ -29,7 +29,7 @@ def test_a_letter_has_the_records_key_value_and_headers_and_then_kafkas_headers(
 ) -> None:
     batch = Letters("mäil", "orders", 3, 1 << 20)
     assert batch.add(7, REJECTED, raw(Record(offset=7, key=key, value=value, headers=headers)))
-    (letter,) = read_records(batch.batch(5), max_bytes=1 << 20)
+    (letter,) = read_records(batch.build_batch(5), max_bytes=1 << 20)
     assert (letter.key, letter.value, letter.timestamp) == (key, value, 5)
     assert letter.headers == [
         *headers,
@@ -48,7 +48,7 @@ def test_no_batch_is_larger_than_its_topic_allows_and_a_letter_says_why_it_has_n
         batch = Letters("g", "t", 0, 1_000)
         while batch.add(batch.count, REJECTED, raw(Record(value=bytes(size)))):
             pass
-        data = batch.batch(0)
+        data = batch.build_batch(0)
         letter = read_records(data, max_bytes=1 << 20)[0]
         assert len(data) <= 1_000
         assert (letter.value is None) == (letter.headers[-1] == ("__dlq.errors.omitted", letters.TOO_LARGE.encode()))

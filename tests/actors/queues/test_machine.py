@@ -119,7 +119,7 @@ def test_ranges_are_halved_and_the_last_attempt_goes_alone() -> None:
         world.ack(*[(first, last, RELEASE) for first, last, _ in ranges])
     alone = [(offset, offset, 5) for offset in range(8)]
     assert seen == [(0, 7, 1), (0, 7, 2), (0, 7, 3), (0, 3, 4), *alone[:4], (4, 7, 4), *alone[4:]]
-    assert (world.machine.start, world.machine.dead) == (8, 8)
+    assert (world.machine.start_offset, world.machine.dead) == (8, 8)
 
 
 def test_by_default_one_open_record_stops_the_partition_as_in_kafka() -> None:
@@ -137,7 +137,7 @@ def test_records_may_overtake_an_open_one_while_the_locks_stay_limited() -> None
     while ranges := world.fetch(exact=True):
         assert world.machine.locked.size <= 100
         world.ack(*[(first, last, ACCEPT) for first, last, _ in ranges])
-    assert (world.machine.start, world.machine.end, len(world.machine.locked.all)) == (0, 100_000, 1)
+    assert (world.machine.start_offset, world.machine.end, len(world.machine.locked.all)) == (0, 100_000, 1)
 
 
 def test_the_delay_doubles_up_to_its_limit_and_outlasts_the_leader() -> None:
@@ -191,7 +191,7 @@ def test_holes_and_aborted_records_are_finished_without_a_delivery() -> None:
     world = World(-5, 3, -2, 4, -1_000_000)
     assert world.fetch() == [(5, 7, 1), (10, 13, 1)]
     world.ack((5, 7, ACCEPT), (10, 13, ACCEPT))
-    assert world.machine.start == world.end
+    assert world.machine.start_offset == world.end
 
 
 def test_a_released_batch_that_compaction_removes_is_finished() -> None:
@@ -199,7 +199,7 @@ def test_a_released_batch_that_compaction_removes_is_finished() -> None:
     world.fetch()
     world.ack((0, 5, RELEASE))
     world.batches[0] = machine.Batch(0, 2)
-    assert (world.fetch(), world.machine.start) == ([(3, 5, 2)], 3)
+    assert (world.fetch(), world.machine.start_offset) == ([(3, 5, 2)], 3)
 
 
 def test_retention_takes_waiting_records_and_leaves_locked_ones_to_their_workers() -> None:
@@ -210,7 +210,7 @@ def test_retention_takes_waiting_records_and_leaves_locked_ones_to_their_workers
     assert world.fetch("b") == [(220, 299, 1)]
     world.ack((50, 59, ACCEPT), (60, 99, RELEASE))
     world.machine.trim(220)
-    assert world.machine.start == 220
+    assert world.machine.start_offset == 220
 
 
 def test_rejected_and_exhausted_records_stay_open_until_their_dead_letters_are_written() -> None:
@@ -221,9 +221,9 @@ def test_rejected_and_exhausted_records_stay_open_until_their_dead_letters_are_w
     world.wait(30_000)
     world.change_leaders()
     dying = [(run.first, run.count, run.rejected) for run in world.machine.archiving.all]
-    assert (dying, world.fetch(), world.machine.start) == ([(0, 1, True), (1, 2, False)], [], 0)
-    world.machine.archived(0, 1)
-    assert (world.machine.start, world.machine.dead) == (3, 2)
+    assert (dying, world.fetch(), world.machine.start_offset) == ([(0, 1, True), (1, 2, False)], [], 0)
+    world.machine.on_archived(0, 1)
+    assert (world.machine.start_offset, world.machine.dead) == (3, 2)
 
 
 def test_a_new_leader_delivers_the_holes_between_stored_ranges_again() -> None:
@@ -242,11 +242,11 @@ def test_one_acquisition_is_short_whatever_the_log_holds() -> None:
     world = World(*[-1] * 1_500, 1_000_000)
     assert world.fetch() == [] and world.machine.has_records(world.end)
     assert world.fetch() == [(1_500, 1_500 + machine.BATCH_OFFSETS_MAX - 1, 1)]
-    assert world.machine.take_changes(whole=False).ranges == [m.StoredRange(0, 1_499, m.FINISHED)]
+    assert world.machine.pop_changes(whole=False).ranges == [m.StoredRange(0, 1_499, m.FINISHED)]
 
 
 def test_settings_are_read_by_kafkas_names() -> None:
     configs = {"share.record.lock.duration.ms": " 43200000", "share.overtake.enable": "TRUE", "other": "x"}
-    assert QueueSettings.of(configs) == QueueSettings(lock_ms=43_200_000, overtake=True)
+    assert QueueSettings.from_configs(configs) == QueueSettings(lock_ms=43_200_000, overtake=True)
     assert duration_ms("by_duration:P1DT2H3M4.5S") == 93_784_500
     assert [duration_ms(f"by_duration:{text}") for text in ("", "P", "PT", "-PT1H", "PT1H ", "P1Y")] == [None] * 6

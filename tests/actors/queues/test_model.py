@@ -113,7 +113,7 @@ class Model:
 
     def write_letters(self) -> None:
         for offset in self.offsets("archiving")[:3]:
-            self.world.machine.archived(offset, offset)
+            self.world.machine.on_archived(offset, offset)
             self.jobs[offset].state = "finished"
 
     def compact(self) -> None:
@@ -160,7 +160,7 @@ class Model:
                 self.jobs[offset].state = "finished"
             self.write_letters()
             self.wait()
-            if self.world.machine.start == len(self.jobs):
+            if self.world.machine.start_offset == len(self.jobs):
                 break
         self.change_leaders()
         self.check()

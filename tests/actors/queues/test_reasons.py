@@ -9,11 +9,11 @@ import pytest
 from hypothesis import example, given, settings
 
 from logeion.actors import messages as m
-from logeion.actors.lanes.traces import summary
+from logeion.actors.lanes.traces import summarize_message
 from logeion.actors.queues.letters import GONE, Letters
 from logeion.actors.queues.reasons import RECORDS_MAX, RETRIED_MAX, Failure
-from logeion.client.queues.reasons import reason_of
-from logeion.wire.reasons import EXCEPTION_BYTES_MAX, TEXT_BYTES_MAX, Reason, bounded
+from logeion.client.queues.reasons import acknowledgement_reason
+from logeion.wire.reasons import EXCEPTION_BYTES_MAX, TEXT_BYTES_MAX, Reason, make_bounded_reason
 from logeion.wire.records import Record, read_records
 
 from .queue_world import ACCEPT, REJECT, RELEASE, World
@@ -24,7 +24,7 @@ WHY = Reason("KeyError", "the card 4111")
 
 def fail(world: World, first: int, last: int, kind: int) -> None:
     message = m.Acknowledge(member="a", ranges=[(first, last, bytes([kind]))], reasons={first: WHY})
-    assert "4111" not in summary(message)
+    assert "4111" not in summarize_message(message)
     world.machine.acknowledge(message, world.now)
 
 
@@ -32,10 +32,10 @@ def fail(world: World, first: int, last: int, kind: int) -> None:
 @given(st.text(st.characters()), st.sampled_from([1, 700]))
 @example("é\ud800\x1b[2J\n", 700)
 def test_a_reason_is_one_bounded_line(text: str, times: int) -> None:
-    reason = bounded(text * times, text * times)
+    reason = make_bounded_reason(text * times, text * times)
     assert len(reason.exception.encode()) <= EXCEPTION_BYTES_MAX and len(reason.text.encode()) <= TEXT_BYTES_MAX
     assert "Cc" not in map(unicodedata.category, "".join(reason))
-    assert bounded(*reason) == reason
+    assert make_bounded_reason(*reason) == reason
 
 
 def test_an_exception_that_cannot_be_printed_gives_its_class() -> None:
@@ -43,7 +43,7 @@ def test_an_exception_that_cannot_be_printed_gives_its_class() -> None:
         def __str__(self) -> str:
             raise ValueError
 
-    assert reason_of(MuteError()) == (f"{__name__}.MuteError", "")
+    assert acknowledgement_reason(MuteError()) == (f"{__name__}.MuteError", "")
 
 
 @pytest.mark.parametrize("copies", [True, False])
@@ -59,7 +59,7 @@ def test_a_reason_lasts_until_its_record_is_finished_and_is_never_stored(copies:
     assert "4111" not in repr(world.log)
     world.machine.trim(2**60)
     assert kept == {1: failure}
-    world.machine.archived(1, 1)
+    world.machine.on_archived(1, 1)
     assert kept == {}
 
 
@@ -79,6 +79,6 @@ def test_the_reasons_are_limited_and_retries_leave_room_for_dead_jobs() -> None:
 def test_the_text_goes_only_with_the_copy_and_never_takes_its_room(size: int, found: tuple[bool, ...]) -> None:
     batch = Letters("g", "t", 0, 1_000)
     batch.add(0, REJECTED, raw(Record(value=bytes(size))) if size else None, "" if size else GONE, Failure(WHY, 1))
-    data = batch.batch(0)
+    data = batch.build_batch(0)
     (letter,) = read_records(data, max_bytes=1_000)
     assert (letter.value is not None, b"KeyError" in data, b"4111" in data) == found

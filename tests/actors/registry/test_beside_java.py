@@ -22,7 +22,7 @@ from logeion.actors.registry.store import Store
 from logeion.actors.registry.validation import FindNames
 from logeion.client.codecs import SchemaDefinition, schema_codec
 from logeion.schemas import parse
-from logeion.schemas.framing import prefix, unframe
+from logeion.schemas.framing import encode_schema_prefix, parse_wire_format
 from logeion.testing import Registry
 from tests.actors.registry.test_rest import rest, subject  # noqa: F401
 from tests.harness.protos import message_class
@@ -74,8 +74,8 @@ def imported(rest: Rest, subject: str, text: str) -> Any:
 
 
 def read_as_off(schema: Any, framed: bytes) -> Any:
-    codec = schema_codec(type(schema._new(schema.indexes_of("Lamp.Off"))), "protobuf")
-    return codec.decoder(SchemaDefinition("PROTOBUF", schema.serialized()))(framed)
+    codec = schema_codec(type(schema._new_message(schema.message_indexes_of("Lamp.Off"))), "protobuf")
+    return codec.build_decoder(SchemaDefinition("PROTOBUF", schema.serialized_text()))(framed)
 
 
 def test_all_clients_agree_on_the_positions_behind_a_map(rest: Rest, subject: str) -> None:
@@ -83,9 +83,9 @@ def test_all_clients_agree_on_the_positions_behind_a_map(rest: Rest, subject: st
     first = rest.ok("POST", f"{path}/versions", protobuf(FILE))
     ours = served(rest, first)
     assert declared(first) == ["TagsEntry_Placeholder", "On", "Off"] and ours.record_name((0, 1)) == "Lamp.On"
-    for text in (FILE, JAVAS, ours.serialized()):
+    for text in (FILE, JAVAS, ours.serialized_text()):
         assert rest.ok("POST", path, protobuf(text)) == first
-    assert rest.ok("POST", f"{path}?normalize=true", protobuf(ours.serialized())) == first
+    assert rest.ok("POST", f"{path}?normalize=true", protobuf(ours.serialized_text())) == first
     with pytest.raises(ValueError, match=r"holds Lamp\.On"):
         read_as_off(ours, b"\4\0\2\x08\1")
 
@@ -105,22 +105,22 @@ def test_a_text_of_an_earlier_release_is_read_as_before(rest: Rest, subject: str
     ours.check(b"\x0a\1x", (0, 1))
     assert read_as_off(ours, b"\4\0\2\x0a\1x").why == read_as_off(ours, b"\4\0\4\x0a\1x").why == "x"
     assert rest.ok("POST", f"{path}/versions", protobuf(FILE)) == old
-    assert rest.ok("POST", path, protobuf(ours.serialized())) == old
+    assert rest.ok("POST", path, protobuf(ours.serialized_text())) == old
     assert rest.ok("POST", path, protobuf(JAVAS)) == old
     new = rest.ok("POST", f"{path}/versions", protobuf(JAVAS))
     assert (
         declared(new) == ["TagsEntry_Placeholder", "On", "Off"]
-        and rest.ok("POST", path, protobuf(ours.serialized())) == new
+        and rest.ok("POST", path, protobuf(ours.serialized_text())) == new
     )
 
 
 def test_in_the_text_of_another_registry_the_declarations_count(rest: Rest, subject: str) -> None:
     ours = served(rest, old := imported(rest, subject, FILE))
     assert [ours.record_name((0, at)) for at in range(3)] == ["Lamp.On", "Lamp.Off", "Lamp.Off"]
-    codec = schema_codec(type(ours._new((0, 0))), "protobuf")
-    source = SchemaDefinition("PROTOBUF", ours.serialized())
-    assert ours.indexes_of("Lamp.On") == codec.rewriter(source).indexes == (0, 0)
-    assert codec.decoder(source)(b"\4\0\2\x08\7").watts == 7  # as Python has written it
+    codec = schema_codec(type(ours._new_message((0, 0))), "protobuf")
+    source = SchemaDefinition("PROTOBUF", ours.serialized_text())
+    assert ours.message_indexes_of("Lamp.On") == codec.build_rewriter(source).indexes == (0, 0)
+    assert codec.build_decoder(source)(b"\4\0\2\x08\7").watts == 7  # as Python has written it
     assert rest.ok("POST", f"/subjects/{subject}", protobuf(codec.source.text)) == old
     assert "register it once" in rest.ask("POST", f"/subjects/{subject}", protobuf(JAVAS)).body["message"]
 
@@ -128,7 +128,7 @@ def test_in_the_text_of_another_registry_the_declarations_count(rest: Rest, subj
 def test_a_producer_of_an_older_version_adds_no_copy_of_it(rest: Rest, subject: str) -> None:
     old = imported(rest, subject, EARLIER)
     rest.register(subject, FILE + "message Later {}", schemaType="PROTOBUF")
-    for text in (JAVAS, served(rest, old).serialized()):
+    for text in (JAVAS, served(rest, old).serialized_text()):
         assert rest.register(subject, text, schemaType="PROTOBUF") == old
 
 
@@ -146,19 +146,21 @@ def test_an_ambiguous_path_is_read_rightly_or_with_a_warning(text: str, caplog: 
 
 def test_consume_and_the_console_show_the_warning(rest: Rest, logeion_registry: Registry, logeion_topic: Any) -> None:
     topic = logeion_topic()
-    start = prefix(imported(rest, topic.replace("-", "_"), FILE)["id"], (0, 1))
+    start = encode_schema_prefix(imported(rest, topic.replace("-", "_"), FILE)["id"], (0, 1))
     with logeion.connect(logeion_registry.bootstrap) as client, client.producer() as producer:
         producer.send(topic, start)
     command = [sys.executable, "-m", "logeion", "consume", topic, "-n", "1", "-b", logeion_registry.bootstrap]
     assert "may hold Lamp.On" in subprocess.run(command, capture_output=True, text=True, check=True).stderr
-    ((text, warning),) = Decode([SchemaSource(type="PROTOBUF", text=FILE, references=[])], [unframe(start)], 99).run()
+    ((text, warning),) = Decode(
+        [SchemaSource(type="PROTOBUF", text=FILE, references=[])], [parse_wire_format(start)], 99
+    ).run()
     assert text == '{"why": ""}' and "may hold Lamp.On" in warning
 
 
 def test_protoc_takes_the_printed_text_and_its_class_finds_the_version(rest: Rest, subject: str) -> None:
     first = rest.register(subject, FILE, schemaType="PROTOBUF")
     codec = schema_codec(message_class("Lamp.Off", {"lamp.proto": first["schema"].partition(";")[2]}), "protobuf")
-    assert codec.indexes == served(rest, first).indexes_of("Lamp.Off") == (0, 2)
+    assert codec.indexes == served(rest, first).message_indexes_of("Lamp.Off") == (0, 2)
     for text in (first["schema"] + " ", codec.source.text):
         for query in ("", "?normalize=true"):
             assert rest.ok("POST", f"/subjects/{subject}/versions{query}", protobuf(text)) == first
@@ -176,7 +178,7 @@ def test_protoc_takes_the_printed_text_and_its_class_finds_the_version(rest: Res
 def test_the_printed_text_keeps_all_positions(body: str) -> None:
     first = parse("PROTOBUF", f'syntax = "proto2"; message M {{ {body} }}')
     again = parse("PROTOBUF", first.text, stored=True)
-    assert (again.text, again.serialized()) == (first.text, first.serialized())
+    assert (again.text, again.serialized_text()) == (first.text, first.serialized_text())
 
 
 def test_a_map_with_features_can_be_written_out() -> None:
@@ -210,10 +212,16 @@ def test_a_schema_alone_keeps_the_subjects_metadata_and_rules(rest: Rest, subjec
 def test_the_writer_notices_metadata_that_came_meanwhile() -> None:
     store, content = Store(), Content("AVRO", '"long"')
     store.configs[None] = {"compatibilityLevel": "NONE"}
-    change = changes.Register("s", content, machine.basis(store, "s", content), 0, machine.inherited(store, "s"))
-    store.apply(*Key(SCHEMA, "s", 1).record({"id": 1, "schema": '"int"', "metadata": {"sensitive": ["a"]}}))
+    change = changes.Register(
+        "s",
+        content,
+        machine.compatibility_basis(store, "s", content),
+        0,
+        machine.inherited_metadata_and_rules(store, "s"),
+    )
+    store.apply(*Key(SCHEMA, "s", 1).to_record({"id": 1, "schema": '"int"', "metadata": {"sensitive": ["a"]}}))
     with pytest.raises(RegistryError) as refusal:
-        machine.decide(store, change, 2**20)
+        machine.decide_change(store, change, 2**20)
     assert refusal.value.code == Code.OUTDATED
 
 
@@ -236,10 +244,10 @@ def test_the_writer_notices_metadata_that_came_meanwhile() -> None:
 def test_a_takeover_keeps_confluents_guid_and_our_earlier_one(extras: Any, confluents: bytes, earlier: bytes) -> None:
     store, key = Store(), Key(SCHEMA, "s", 1)
     guids = [str(uuid.UUID(hashlib.md5(b'"int"' + end).hexdigest())) for end in (confluents, earlier)]
-    store.apply(*key.record({"id": 1, "schema": '"int"', **extras}))
-    assert [version.guid for guid in guids for version in store.having(guid)] == [guids[0]] * 2
+    store.apply(*key.to_record({"id": 1, "schema": '"int"', **extras}))
+    assert [version.guid for guid in guids for version in store.versions_by_identity(guid)] == [guids[0]] * 2
     store.apply(key.encode(), None)
-    assert not any(map(store.having, guids))
+    assert not any(map(store.versions_by_identity, guids))
 
 
 def test_metadata_that_hashes_alike_gets_two_guids(rest: Rest, subject: str) -> None:
@@ -286,5 +294,5 @@ def test_a_message_is_confluents_or_begins_with_its_phrase(rest: Rest, subject: 
         ("DELETE", f"{path}/versions/1?permanent=true", None, f"Subject '{subject}' Version 1 was not deleted first"),
     ]:
         assert rest.ask(method, where, body).body["message"].startswith(phrase)
-    bare = {code for code in Code if RegistryError(code, "why").phrased({}) == "why"}
+    bare = {code for code in Code if RegistryError(code, "why").format_message({}) == "why"}
     assert bare == {Code.NO_ROUTE, Code.NOT_PERMITTED, Code.OUTDATED}

@@ -13,7 +13,7 @@ import pytest
 from logeion.actors.registry import checkers
 from logeion.actors.registry.checkers import Checkers
 from logeion.actors.registry.errors import Code, RegistryError
-from logeion.host import children, living
+from logeion.host import children, running_pids
 from tests.harness.checker_jobs import Crash, Endless, Greedy, Pid
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
@@ -56,7 +56,7 @@ def test_a_checker_is_replaced_after_a_crash_a_kill_and_a_late_job(run: Run, mon
             await pool.run(Crash())
         killed = await pool.run(Pid())
         os.kill(killed, signal.SIGKILL)
-        until(lambda: not living([killed]), 60)
+        until(lambda: not running_pids([killed]), 60)
         late = await pool.run(Pid())
         assert await pool.run(Pid()) == late != killed
         with monkeypatch.context() as patch, pytest.raises(RegistryError, match="no checker has finished"):

@@ -14,7 +14,7 @@ from logeion.actors.registry import changes, machine
 from logeion.actors.registry.calls import topic_of
 from logeion.actors.registry.errors import Code, RegistryError
 from logeion.actors.registry.records import ENTRY_SIZE, ID_MAX, Content, Record, Reference
-from logeion.actors.registry.sessions import DECOMPRESSED_BYTES, _page_of
+from logeion.actors.registry.sessions import DECOMPRESSED_BYTES, _decode_page
 from logeion.actors.registry.store import LATEST, SOURCES_MAX, Store
 from logeion.wire.compression import CODECS
 from logeion.wire.records import Record as LogRecord
@@ -39,7 +39,7 @@ class Log:
     def change(self, change: changes.Change, size_max: int = 200_000) -> Any:
         """The result, or the code of the refusal."""
         try:
-            records, result = machine.decide(self.store, change, size_max)
+            records, result = machine.decide_change(self.store, change, size_max)
         except RegistryError as error:
             return error.code
         self.append(*records)
@@ -48,7 +48,9 @@ class Log:
     def register(self, subject: str, content: Content) -> Any:
         """The version and the id, or the code of the refusal."""
         try:
-            result = self.change(changes.Register(subject, content, machine.basis(self.store, subject, content)))
+            result = self.change(
+                changes.Register(subject, content, machine.compatibility_basis(self.store, subject, content))
+            )
         except RegistryError as error:
             return error.code
         return result if isinstance(result, Code) else (result["version"], result["id"])
@@ -66,7 +68,7 @@ class Log:
     def state(self) -> object:
         store = self.store
         versions = {
-            name: [version.fields() for version in store.versions(name, deleted=True)] for name in store.subjects
+            name: [version.json_fields() for version in store.versions(name, deleted=True)] for name in store.subjects
         }
         return versions, store.configs, store.modes, store.highest_id, store.size
 
@@ -91,7 +93,7 @@ def test_equal_content_has_one_id_and_a_new_version_follows_the_deleted_ones() -
     ]
     assert log.register("a", text("x")) == (1, 1) and len(log.records) == 3
     assert log.change(changes.DeleteVersion("a", LATEST)) == 2
-    assert [version.number for version in machine.compared(log.store, "a")] == [1]
+    assert [version.number for version in machine.versions_to_check(log.store, "a")] == [1]
     assert log.register("a", text("y")) == (3, 2)
 
 
@@ -138,7 +140,7 @@ def test_the_records_are_confluents() -> None:
 )
 def test_a_registration_is_refused_if_what_it_was_compared_with_has_changed(meanwhile: changes.Change) -> None:
     log = Log(foreign("a", 1, 1, "x"), foreign("a", 2, 2, "y"))
-    late = changes.Register("a", text("z"), machine.basis(log.store, "a", text("z")))
+    late = changes.Register("a", text("z"), machine.compatibility_basis(log.store, "a", text("z")))
     log.change(meanwhile)
     assert log.change(late) is Code.OUTDATED
 
@@ -212,7 +214,7 @@ def test_a_full_registry_refuses_a_new_version_and_the_config_of_a_new_subject()
 def test_a_compressed_batch_is_passed_on_in_pages_that_fit_a_message() -> None:
     written = [LogRecord(offset=at, key=b"%d" % at, value=bytes(DECOMPRESSED_BYTES // 2)) for at in range(5)]
     batch = memoryview(build_batch(written, base_offset=0, codec=CODECS["zstd"]))
-    pages = [_page_of(batch, offset) for offset in (0, 2, 4)]
+    pages = [_decode_page(batch, offset) for offset in (0, 2, 4)]
     assert [page.next_offset for page in pages] == [2, 4, 5]
     assert [record for page in pages for record in page.records] == [(record.key, record.value) for record in written]
 
@@ -233,7 +235,7 @@ def test_the_log_of_another_registry_is_read_without_a_check() -> None:
     )
     store = log.store
     assert (list(store.subjects), store.highest_id, store.skipped) == (["a"], 31, 3)
-    assert store.having(30) == store.having("theirs") == [store.version("a", LATEST)]
+    assert store.versions_by_identity(30) == store.versions_by_identity("theirs") == [store.version("a", LATEST)]
     assert store.config("a") == {"compatibilityLevel": "FULL", "compatibilityGroup": "major"}
 
 
@@ -242,7 +244,7 @@ def test_sources_stand_behind_their_references_and_have_limits() -> None:
     chain = [text(f"t{number}", (f"s{number + 1}", 1)) for number in range(SOURCES_MAX + 1)]
     for number, content in enumerate([*chain, text("last")]):
         log.change(changes.Import(f"s{number}", content, number + 1))
-    sources = log.store.sources(text("top", (f"s{SOURCES_MAX}", 1), (f"s{SOURCES_MAX + 1}", 1)))
+    sources = log.store.collect_schema_sources(text("top", (f"s{SOURCES_MAX}", 1), (f"s{SOURCES_MAX + 1}", 1)))
     assert [(source.text, [place for _, place in source.references]) for source in sources] == [
         ("last", []),
         (f"t{SOURCES_MAX}", [0]),
@@ -251,7 +253,7 @@ def test_sources_stand_behind_their_references_and_have_limits() -> None:
     log.change(changes.Import("circle", text("c", ("circle", 1)), 5_000))
     for content, words in ((chain[0], "may refer to"), (text("c", ("circle", 1)), "refers to itself")):
         with pytest.raises(RegistryError, match=words):
-            log.store.sources(content)
+            log.store.collect_schema_sources(content)
 
 
 def test_a_subject_has_the_rights_of_its_topic() -> None:

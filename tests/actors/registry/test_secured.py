@@ -17,7 +17,7 @@ from logeion.actors.gateway.port.sasl_session import REFUSAL_DELAY_S
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.loading import load
 from logeion.actors.tree.claim import StartError
-from logeion.actors.tree.options import check_guarded
+from logeion.actors.tree.options import require_secret_if_exposed
 from logeion.testing import Broker, broker
 from logeion.wire import apis
 from logeion.wire.errors import ClusterAuthorizationFailedError
@@ -172,10 +172,10 @@ def test_serve_opens_the_registry_to_other_hosts_only_with_logins_or_a_secret(tm
         given = {"registry.port": 8081, "registry.bind": ["0.0.0.0"], "listeners.protocol": "SASL_PLAINTEXT"}
         return load(flags=given | {name.replace("__", "."): value for name, value in flags.items()}).config
 
-    check_guarded(config())
+    require_secret_if_exposed(config())
     for open_to_all in (config(registry__anonymous=True), config(listeners__protocol="PLAINTEXT")):
         with pytest.raises(StartError, match=r"registry\.bind"):
-            check_guarded(open_to_all)
+            require_secret_if_exposed(open_to_all)
     assert config(tls__cert_file="a.pem").registry_url("::1") == "https://[::1]:8081"
     assert config(tls__cert_file="a.pem", registry__tls=False).registry_url() == "http://localhost:8081"
     assert config(registry__bind=["127.0.0.9"]).registry_url("kafka") == "http://127.0.0.9:8081"

@@ -33,7 +33,7 @@ def test_an_unreadable_record_is_skipped(key: bytes, value: bytes) -> None:
     store = Store()
     store.apply(key, value)
     store.apply(KEY, VALUE)
-    assert store.skipped == 1 and store.having(1)
+    assert store.skipped == 1 and store.versions_by_identity(1)
 
 
 @pytest.mark.parametrize(("has_copy", "status"), [(True, 404), (False, 503)])
@@ -42,7 +42,7 @@ def test_without_a_writer_the_copy_tells_the_console_that_a_topic_has_no_schema(
     replica._is_whole, replica._is_fresh = has_copy, AsyncMock(return_value=False)
     replica.refresh = AsyncMock(side_effect=RegistryError(Code.NO_WRITER, "no writer"))
     question = m.EncodePart(subject="plain-value", text="hello", message="")
-    assert asyncio.run(console.encoded(Mock(replica=replica), question, EVERYTHING)).status == status
+    assert asyncio.run(console.encode_key_or_value(Mock(replica=replica), question, EVERYTHING)).status == status
 
 
 @pytest.mark.parametrize("stop", ["SIGKILL", "SIGALRM", "SIGSTOP"])
@@ -50,16 +50,16 @@ def test_a_stopped_protoc_refuses_no_record_for_good(stop: str, monkeypatch: pyt
     monkeypatch.setattr(compiler, "_PROTOC", f"import signal; signal.raise_signal(signal.{stop})")
     monkeypatch.setattr(compiler, "COMPILER_SECONDS_MAX", 0.1 if stop == "SIGSTOP" else 60)
     # The jobs run in this process, where protoc is replaced.
-    monkeypatch.setattr(Checkers, "_ask", AsyncMock(side_effect=lambda job: job.run()))
+    monkeypatch.setattr(Checkers, "_run_in_checker", AsyncMock(side_effect=lambda job: job.run()))
     store = Store()
     store.apply(KEY, VALUE)
     validation, uses = Validation(Mock(store=store), "checker"), [m.SchemaUse("value", RECORD_NAME, 1)]
 
     async def test() -> None:
         with pytest.raises(RegistryError, match="protoc") as of_names:
-            await validation.judge(m.JudgeSchemas(topic="t", uses=uses))
+            await validation.validate_schema_ids(m.JudgeSchemas(topic="t", uses=uses))
         with pytest.raises(RegistryError, match="protoc") as of_payloads:
-            await validation.check(m.CheckPayloads(topic="t", uses=uses), b"")
+            await validation.check_payloads(m.CheckPayloads(topic="t", uses=uses), b"")
         assert of_names.value.code is of_payloads.value.code is Code.TIMED_OUT
 
     asyncio.run(test())
@@ -72,7 +72,7 @@ def test_a_stopped_protoc_refuses_no_record_for_good(stop: str, monkeypatch: pyt
 def test_the_registry_demands_a_certificate_if_its_sasl_listener_does(
     client_auth: str, anonymous: bool, mode: ssl.VerifyMode, tmp_path: Path
 ) -> None:
-    Authority(tmp_path).issue("node", hosts=["localhost"])
+    Authority(tmp_path).issue_certificate("node", hosts=["localhost"])
     flags = {
         "registry.port": 8081,
         "registry.anonymous": anonymous,

@@ -32,6 +32,6 @@ def test_nothing_is_appended_if_the_topic_loses_its_compaction_while_the_writer_
 
     writer = Writer(cluster, Route("id", 0, 1, 0))
     writer.lane = Mock(closed=False, request=request)
-    answer = asyncio.run(writer.ask(msgspec.msgpack.encode(SetMode(None, "READONLY"))))
+    answer = asyncio.run(writer.submit_change(msgspec.msgpack.encode(SetMode(None, "READONLY"))))
     assert asked == [m.Watch]
     assert answer.error_code == Code.STORE.value and "cleanup.policy=delete" in answer.reason

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from logeion.actors.lanes.lane import Lane, OnClosed, OnMessage, dial, introduce
+from logeion.actors.lanes.lane import Lane, OnClosed, OnMessage, dial, set_process_hello
 from logeion.actors.messages import AlterPartition, Append, Appended, Hello, PartitionAltered, Peer, Slice
 from logeion.actors.partition.leader import LeaderService, OnAltered
 from logeion.actors.replica.follower import FollowerService
@@ -126,7 +126,7 @@ class World:
         self.isr = isr or self.isr
         self.change()
         self.directory(node).parent.mkdir(exist_ok=True)
-        introduce(self.hello(node, "partition"))
+        set_process_hello(self.hello(node, "partition"))
         self.leader = LeaderService(
             self.system,
             log=self.opened(node),
@@ -138,7 +138,7 @@ class World:
             propose=self._propose,
             syncs=syncs_of(self.system),
         )
-        introduce(Hello(actor="gateway/1", kind="gateway", node=node, pid=0))
+        set_process_hello(Hello(actor="gateway/1", kind="gateway", node=node, pid=0))
         self.lane = await dial(self.loop, self.path(node), on_message=lambda *_: None)
         return self.leader
 
@@ -151,7 +151,7 @@ class World:
         self.directory(node).parent.mkdir(exist_ok=True)
 
         async def dialled(host: str, port: int, *, on_message: OnMessage, on_closed: OnClosed) -> Lane:
-            introduce(hello)
+            set_process_hello(hello)
             return await dial(self.loop, self.path(port), on_message=on_message, on_closed=on_closed)
 
         self.followers[node] = FollowerService(
@@ -174,7 +174,7 @@ class World:
         self.applied += 1
         self.partition_epoch += 1
         for node, follower in self.followers.items():
-            follower.slice_changed(self.slice(node))
+            follower.on_slice_changed(self.slice(node))
 
     def _propose(self, message: AlterPartition, on_altered: OnAltered) -> None:
         self.proposals.append(message)

@@ -69,7 +69,7 @@ def two_hosts(world: World) -> Iterator[Hosts]:
 
 @run_by(run)
 async def test_an_address_at_which_another_node_answers_is_dialled_again_and_logged_once(world: World) -> None:
-    lookups._failures.cache_clear()
+    lookups._failure_record_for.cache_clear()
     with two_hosts(world) as hosts, mock.patch.object(lookups.log, "warning") as warning:
         following = hosts.follow(0, node=2)
         await until(lambda: hosts.dialled.count(LEADERS) >= 3)

@@ -308,7 +308,7 @@ async def test_a_follower_whose_sync_fails_ends_and_vouches_for_nothing(world: W
     follower.log.store.files = Failing()
     await world.append(batch(b"b"), acks=1)
     await until(lambda: world.ended)
-    assert follower.lost and leader.machine.progress.followers[2].end == 1
+    assert follower.is_log_fenced and leader.machine.progress.followers[2].end == 1
     world.ended.clear()
 
 
@@ -379,13 +379,13 @@ async def test_a_trim_that_waits_through_a_truncation_spares_the_new_records(wor
     await world.append(*[batch(b"old")] * 3)
     await world.agreed(2)
     assert world.lane is not None
-    with patch.object(follower.upkeep, "trim") as trim:
+    with patch.object(follower.upkeep, "queue_trim") as trim:
         await world.lane.request(TrimLog(epoch=1, offset=2), timeout_s=25)
         await until(lambda: trim.called)
         world.kill_leader()
         await world.lead(3, isr=[3])
         await world.append(*[batch(b"new")] * 4)
         await world.agreed(2)
-    follower.upkeep.trim(*trim.call_args.args)
+    follower.upkeep.queue_trim(*trim.call_args.args)
     await until(lambda: not follower.upkeep.jobs.busy)
     assert follower.log.start_offset == 0

@@ -35,7 +35,7 @@ async def test_old_transactions_are_compacted_long_before_their_segment_is_full(
 @running
 async def test_no_replica_encodes_a_snapshot_of_many_producers_in_one_step(world: World) -> None:
     logs = [(await world.lead(1, isr=[1, 2])).log, world.follow(2).log]
-    with mock.patch.object(producer_snapshot, "_entries", wraps=producer_snapshot._entries) as encode:
+    with mock.patch.object(producer_snapshot, "_encode_entries", wraps=producer_snapshot._encode_entries) as encode:
         for first in range(0, 1_200, 600):
             await world.append(*(batch(b"v", producer=number, sequence=0) for number in range(first, first + 600)))
         await until(lambda: all(log.snapshots.offsets for log in logs), 60)

@@ -112,7 +112,7 @@ async def test_a_quiet_segment_is_closed_for_its_upload_and_the_log_can_rest(wor
     world.configs |= {"logeion.remote.copy.max.lag.ms": "50", "file.delete.delay.ms": "0"}
     leader, tiering = await filled(world)
     await until(lambda: tiering.local.segments[-1].end == 10)
-    await until(leader.rest)
+    await until(leader.close_files_if_idle)
     tiering.has(10)
     await tiering.hears(local_start=10, size=0)
     assert await offsets(world) == [0, 10, 9, -1]
@@ -123,11 +123,11 @@ async def test_a_quiet_segment_is_closed_for_its_upload_and_the_log_can_rest(wor
 @running
 async def test_a_log_can_rest_though_it_has_rolled_during_another_sync(world: World) -> None:
     world.configs |= {"logeion.remote.copy.max.lag.ms": "50"}
-    with mock.patch.object(LogSyncer, "background"):  # it does nothing while a sync runs
+    with mock.patch.object(LogSyncer, "sync_in_background"):  # it does nothing while a sync runs
         leader, tiering = await filled(world)
         await world.append(batch(VALUE))
         await until(lambda: tiering.local.segments[-1].end == 11)
-    await asyncio.wait_for(until(leader.rest), 20)
+    await asyncio.wait_for(until(leader.close_files_if_idle), 20)
 
 
 @running
@@ -194,14 +194,14 @@ async def test_only_newer_metadata_ends_the_tier_and_moves_the_log_start(world: 
     tiering.has(4)
     await tiering.hears(local_start=4)
     world.tier_id, world.applied = "", world.applied - 1
-    leader.slice_changed(world.slice(1))
+    leader.on_slice_changed(world.slice(1))
     assert published(world) == (0, 4)
     world.tier_id, world.applied = "second", world.applied + 2
-    leader.slice_changed(world.slice(1))
+    leader.on_slice_changed(world.slice(1))
     assert await offsets(world) == [4, 4, -1, 4] and published(world) == (4, -1)
     await tiering.hears(tier_id="second", pending_from=4)
     world.tier_id = ""
-    leader.slice_changed(world.slice(1))
+    leader.on_slice_changed(world.slice(1))
     await until(lambda: tiering.lane.closed)
     assert await offsets(world) == [4, 4, -1, -1]
 

@@ -10,5 +10,5 @@ from logeion.actors.runtime.companion import CompanionShell
 def test_only_a_leader_that_ends_or_resigns_is_no_warning(caplog):
     caplog.set_level(logging.INFO, "logeion")
     for cause in (LaneClosed("ended"), RefusedError(6, "resigned"), LaneTimeout("silent"), RefusedError(56, "disk")):
-        CompanionShell.lost(Mock(), "an append failed", cause)
+        CompanionShell.on_leader_lost(Mock(), "an append failed", cause)
     assert [record.levelname for record in caplog.records] == ["INFO", "INFO", "WARNING", "WARNING"]

@@ -37,10 +37,10 @@ def test_a_direct_write_that_fails_or_falls_short_is_made_again(log, failure):
 def test_a_fault_on_purpose_hits_a_small_append_until_it_ends(log, verb):
     faults = HostFaults(mock.Mock(), "worker")
     try:
-        faults.change([mock.Mock(Fault, verb=verb)])
+        faults.set_faults([mock.Mock(Fault, verb=verb)])
         with pytest.raises(StorageError, match="on purpose"):
             append(log, b"refused")
     finally:
-        faults.change([])
+        faults.set_faults([])
     append(log, b"taken")
     assert records_of(log) == {0: b"taken"} and LargeFiles.write_directly is os.pwrite

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from logeion.actors.kinds import KINDS
-from logeion.actors.lanes.lane import dial, introduce, socket_path
+from logeion.actors.lanes.lane import dial, set_process_hello, socket_path
 from logeion.actors.messages import Hello, leader_socket
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.replica.actor import ReplicaShell
@@ -107,7 +107,7 @@ def follower(spec, system, shared):
 def test_an_ended_leader_and_follower_are_freed_without_the_collector(tmp_path, monkeypatch, end):
     gc.set_threshold(0)
     monkeypatch.setattr(LogShell, "tells_node", False)
-    introduce(Hello(actor="test", kind="gateway", node=1, pid=1))
+    set_process_hello(Hello(actor="test", kind="gateway", node=1, pid=1))
     (tmp_path / "run").mkdir()
 
     async def run():
@@ -115,12 +115,12 @@ def test_an_ended_leader_and_follower_are_freed_without_the_collector(tmp_path, 
         shared = shared_of(System(house.loop))
         lead, follow = partial(PartitionShell, shared=shared), partial(follower, shared=shared)
         leaders = [house.start(str(at), lead, topic_id=TOPIC, partition=at, epoch=1) for at in (0, 1)]
-        await house.until(lambda: all(leader.serves for leader in leaders))
+        await house.until(lambda: all(leader.has_served for leader in leaders))
         lanes = [await dial(house.loop, socket_path(tmp_path / "run", leader_socket(TOPIC, at))) for at in (0, 1)]
         for lane in lanes:
             await lane.request(append(), [batch(b"first")], timeout_s=20)
         ending = [leaders.pop(0), house.start("2", follow, topic_id=TOPIC, partition=2)]
-        await house.until(lambda: ending[1].serves)
+        await house.until(lambda: ending[1].has_served)
         # Compiled classes have no weak references. Any part of a leader or follower would keep the log's store.
         parts = [weakref.ref(part) for actor in ending for part in (actor, actor.shell.serving.log.store)]
         while ending:

@@ -15,7 +15,7 @@ from logeion.actors.messages import Hello
 from logeion.actors.runtime.loop.actor_loop import ActorLoop
 from logeion.actors.runtime.loop.pacer import BEHIND_MAX, TURN_S, Line, Pacer
 from logeion.actors.runtime.system import System
-from logeion.log.steps import Claim, Steps, aside
+from logeion.log.steps import Claim, Steps, run_in_thread
 from tests.actors.partition.test_leader import running
 
 
@@ -51,7 +51,7 @@ async def test_a_claim_passes_on_when_its_holder_is_done_or_its_actor_has_ended(
         with Claim("memory") as claim:
             yield claim
             events.append(name)
-            assert (yield from aside(threading.get_ident)) != threading.get_ident()
+            assert (yield from run_in_thread(threading.get_ident)) != threading.get_ident()
             events.append(name.upper())
 
     Line(pacer, actor).add(job("a"))
@@ -59,11 +59,11 @@ async def test_a_claim_passes_on_when_its_holder_is_done_or_its_actor_has_ended(
     given_up.add(job("b"))
     given_up.close()
     actor.end()
-    loop.call_later(0.01, pacer.end, actor)
+    loop.call_later(0.01, pacer.release_actor_claims, actor)
     await asyncio.gather(*(Line(pacer, loop).run(job(name)) for name in "cd"))
     assert "".join(events) in ("acCdD", "adDcC")
     with pytest.raises(ZeroDivisionError):
-        await Line(pacer, loop).run(aside(lambda: 1 / 0))
+        await Line(pacer, loop).run(run_in_thread(lambda: 1 / 0))
 
 
 @running
@@ -77,7 +77,7 @@ async def test_the_claims_of_a_paused_actor_hold_up_no_neighbour(tmp_path: Path)
     def job(name: str) -> Steps[None]:
         with Claim("memory") as claim:
             yield claim
-            yield from aside(threading.get_ident)
+            yield from run_in_thread(threading.get_ident)
             done.append(name)
 
     for name in ("holds", "waits"):
@@ -97,9 +97,9 @@ async def test_a_line_that_cannot_refuse_keeps_its_limit_and_its_order(tmp_path:
     pacer.turn_s = 0
     line = Line(pacer, loop)
     for number in range(BEHIND_MAX + 5):
-        line.keep_up(aside(partial(done.append, number), long=False))
-    assert line.jobs == BEHIND_MAX
-    assert await line.run(aside(done.copy, long=False)) == [*range(BEHIND_MAX + 5)]
+        line.add_with_backpressure(run_in_thread(partial(done.append, number), long=False))
+    assert line.job_count == BEHIND_MAX
+    assert await line.run(run_in_thread(done.copy, long=False)) == [*range(BEHIND_MAX + 5)]
 
 
 @pytest.mark.parametrize(("urgency", "share"), [(0, 2 / 6), (0.5, 5 / 7.5), (1, 8 / 9)])

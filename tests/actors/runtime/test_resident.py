@@ -18,7 +18,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from logeion.actors.lanes.lane import dial, introduce, socket_path
+from logeion.actors.lanes.lane import dial, set_process_hello, socket_path
 from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import Hello
@@ -27,7 +27,7 @@ from logeion.actors.runtime import resident as resident_module
 from logeion.actors.runtime.files.own_files import OwnFiles
 from logeion.actors.runtime.loop.pacer import Pacer
 from logeion.actors.runtime.loop.shared_threads import SharedThreads
-from logeion.actors.runtime.output.log_format import formatter
+from logeion.actors.runtime.output.log_format import make_formatter
 from logeion.actors.runtime.resident import KILLED, Resident
 from logeion.actors.runtime.shell import Shell
 from logeion.actors.runtime.system import System
@@ -36,7 +36,7 @@ from logeion.actors.storage.shell import LogShell
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.formats.names import RECOVERY_POINT
 from logeion.log.log import Log
-from logeion.log.restart.opening import topic_id_in
+from logeion.log.restart.opening import read_topic_id
 from logeion.wire.errors import StorageError
 from tests.actors.specs import leader_spec
 from tests.harness import async_polling
@@ -147,7 +147,7 @@ async def test_a_refused_connection_that_its_actor_has_given_up_does_not_end_the
     # The actor gives up in each turn of the loop, from the call until after the refusal.
     for turns in range(1, 16):
         resident = house.start(f"dialling{turns}", Quiet)
-        await house.until(lambda resident=resident: resident.serves)
+        await house.until(lambda resident=resident: resident.has_served)
         task = resident.shell.spawn(connect(resident, closed_at))
         await asyncio.sleep(0)
         if how == "crashes while paused":
@@ -176,14 +176,14 @@ async def test_files_stay_open_until_the_last_thread_has_returned(
     class Syncing(Quiet):
         async def start(self) -> None:
             opened.append(self.system.files.open(str(house.folder / "log"), os.O_RDWR | os.O_CREAT))
-            threads = self.system.threads(1, "sync")
+            threads = self.system.create_executor(1, "sync")
             threads.submit(lambda: (begun.set(), may_go_on.wait(10)))
             threads.submit(opened.append, -1)  # has not begun when the actor ends, and never will
 
     resident = house.start("syncing", Syncing)
     await house.until(begun.is_set)
     looks = ["RD", "RD", "RS"]
-    monkeypatch.setattr(resident.system, "activity", lambda pid: (looks.pop(0), 0))
+    monkeypatch.setattr(resident.system, "process_activity", lambda pid: (looks.pop(0), 0))
     resident.crash()
     await house.until(lambda: house.hung)
     assert looks == [], "a thread that waits for the disk does not hang"
@@ -208,7 +208,7 @@ async def test_a_crash_closes_its_lanes_and_none_of_its_code_hears_of_that(house
             self.system.listen(socket_path(self.spec.run_dir, self.spec.actor.partition("/")[2]), on_lane)
 
     residents = [house.start(name, Serving) for name in ("one", "other")]
-    introduce(Hello(actor="test", kind="test", node=1, pid=os.getpid()))
+    set_process_hello(Hello(actor="test", kind="test", node=1, pid=os.getpid()))
     loop = asyncio.get_running_loop()
     lanes = []
     for name in ("one", "other"):
@@ -354,11 +354,11 @@ async def test_the_check_of_a_large_log_does_not_hold_up_the_neighbours(house: H
 
         async def start(self) -> None:
             house.loop.call_soon(neighbour.set)
-            await self.serve(lambda log: found.append(log.end_offset))
+            await self.open_and_serve(lambda log: found.append(log.end_offset))
             self.system.exit(0)
 
     shell = partial(Checking, shared=shared_of(System(house.loop)))
-    house.start("orders-0", shell, topic_id=topic_id_in(log.store.files, str(folder)))
+    house.start("orders-0", shell, topic_id=read_topic_id(log.store.files, str(folder)))
     await house.until(lambda: house.ended)
     assert found == [1]
 
@@ -370,10 +370,10 @@ async def test_log_lines_name_the_actor_whose_code_runs(house: House) -> None:
 
     class Speaking(Quiet):
         async def start(self) -> None:
-            lines.append(formatter("text", "worker/1.1").format(record))
+            lines.append(make_formatter("text", "worker/1.1").format(record))
 
     resident = house.start("speaking", Speaking)
     await house.until(lambda: lines)
     assert lines[0].endswith("partition/speaking it happened")
-    assert formatter("text", "worker/1.1").format(record).endswith("worker/1.1 it happened")
+    assert make_formatter("text", "worker/1.1").format(record).endswith("worker/1.1 it happened")
     resident.crash()

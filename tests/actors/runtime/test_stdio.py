@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from logeion.actors.runtime.output import journald, stdio
-from logeion.actors.runtime.output.stdio import Outlet, put
+from logeion.actors.runtime.output.stdio import Outlet, write_with_timeout
 from logeion.host import linux, portable
 from tests.harness.polling import until
 
@@ -61,7 +61,7 @@ def terminal() -> tuple[int, int]:
 @pytest.fixture(params=[linux, portable], ids=["linux", "portable"])
 def twin(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Write by one of the twins."""
-    monkeypatch.setattr(stdio, "write_now", request.param.write_now)
+    monkeypatch.setattr(stdio, "write_nonblocking", request.param.write_nonblocking)
 
 
 @pytest.mark.second_tier
@@ -140,15 +140,15 @@ def test_another_users_pipe_is_not_waited_for_either() -> None:
     written = 0
     while True:
         try:
-            written += linux.by_splice(writing, LINE)
+            written += linux.write_by_splice(writing, LINE)
         except BlockingIOError:
             break
     assert taken(reading) == LINE * (written // 100)
-    assert linux.by_splice(writing, LINE) == 100 and taken(reading) == LINE
+    assert linux.write_by_splice(writing, LINE) == 100 and taken(reading) == LINE
     os.close(reading)
     with pytest.raises(BrokenPipeError):
-        linux.by_splice(writing, LINE)
-    assert put(writing, LINE, 0.0) == 0
+        linux.write_by_splice(writing, LINE)
+    assert write_with_timeout(writing, LINE, 0.0) == 0
     os.close(writing)
 
 
@@ -172,7 +172,7 @@ def test_a_journal_that_restarts_gets_the_lines_after_it(tmp_path: Path, monkeyp
         accepted, _ = listener.accept()
         with accepted:
             said = accepted.recv(1000).decode()
-            assert said == journald.GREETING.decode() + stdio.missing_lines(1) + "\ntwo\nthree\n"
+            assert said == journald.GREETING.decode() + stdio.format_dropped_notice(1) + "\ntwo\nthree\n"
             listener.settimeout(0.0)
             with pytest.raises(BlockingIOError):
                 listener.accept()
@@ -183,7 +183,7 @@ def test_another_socket_is_not_taken_for_the_journal(monkeypatch: pytest.MonkeyP
     monkeypatch.setenv("JOURNAL_STREAM", "1:1")
     ours, theirs = socket.socketpair()
     with ours, theirs:
-        assert journald.Journal.behind(ours.fileno()) is None
+        assert journald.Journal.from_descriptor(ours.fileno()) is None
 
 
 PROGRAM = """
@@ -216,5 +216,5 @@ def test_missing_lines_are_told_in_the_form_of_the_log(capfd: pytest.CaptureFixt
     program = PROGRAM.replace('print("to', 'sys.stderr.buffer._missing = 7; print("to')
     subprocess.run([sys.executable, "-c", program, "json"], timeout=20)
     lines = [json.loads(line) for line in capfd.readouterr().err.splitlines()]
-    assert [line["event"] for line in lines] == [stdio.missing_lines(7), "to stderr λ"]
+    assert [line["event"] for line in lines] == [stdio.format_dropped_notice(7), "to stderr λ"]
     assert lines[0]["actor"] == "me" and lines[0]["level"] == "warning"

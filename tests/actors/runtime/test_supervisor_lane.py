@@ -62,11 +62,11 @@ def test_both_may_say_a_thousand_things_at_once_and_all_arrive_in_order(tmp_path
         theirs: list[AnyMessage] = []
         ours: list[AnyMessage] = []
         node = SupervisorEnd(asyncio.get_running_loop(), tmp_path, theirs.append)
-        node.tell(ListActors(number=1))
+        node.send(ListActors(number=1))
         await received(end, ours, 1)
         for number in range(1000):
-            end.tell(exited(number))
-            node.tell(stop(number))
+            end.send(exited(number))
+            node.send(stop(number))
         await received(end, ours, 1001)
         await flush_until(theirs, 1000, end)
         assert ours == [ListActors(number=1), *map(stop, range(1000))]
@@ -89,8 +89,8 @@ def test_what_node_says_before_the_supervisor_listens_is_not_lost(
 
     async def body() -> None:
         node = SupervisorEnd(asyncio.get_running_loop(), tmp_path, lambda message: None)
-        node.tell(stop(1))
-        node.tell(stop(2))
+        node.send(stop(1))
+        node.send(stop(2))
         while len(dialled) < 2:
             await asyncio.sleep(0)
         end = node_end(tmp_path)
@@ -107,12 +107,12 @@ def test_a_node_that_lost_its_lane_asks_who_runs(tmp_path: Path) -> None:
         ours: list[AnyMessage] = []
         theirs: list[AnyMessage] = []
         node = SupervisorEnd(asyncio.get_running_loop(), tmp_path, theirs.append)
-        node.tell(stop(1))
+        node.send(stop(1))
         await received(end, ours, 1)
         end._close("as if it had broken")
         await received(end, ours, 2)
         assert ours == [stop(1), ListActors()]
-        end.tell(ActorsListed(actors=[]))
+        end.send(ActorsListed(actors=[]))
         await flush_until(theirs, 1, end)
 
     asyncio.run(body())
@@ -140,13 +140,13 @@ def test_the_next_node_takes_the_place_of_the_last(tmp_path: Path) -> None:
         new.sendall(said(stop(2), stop(3)))
         assert end.receive()[-2:] == [stop(2), stop(3)]
         assert len(end.descriptors) == 2
-        end.tell(exited(1))
+        end.send(exited(1))
         assert len(new.recv(4096)) > 16
         while old.recv(4096):
             pass
     assert end.receive() == []
     assert len(end.descriptors) == 1
-    end.tell(exited(2))
+    end.send(exited(2))
 
 
 def test_what_a_node_said_with_its_last_breath_is_heard(tmp_path: Path) -> None:
@@ -166,10 +166,10 @@ def test_a_node_that_reads_nothing_loses_the_lane_and_stops_nobody(
         node.sendall(said())
         end.receive()
         for number in range(20_000):
-            end.tell(exited(number))
+            end.send(exited(number))
             if len(end.descriptors) == 1:
                 break
-        assert len(end.descriptors) == 1 and not end.unsent
+        assert len(end.descriptors) == 1 and not end.has_unsent_data
 
 
 @pytest.mark.parametrize(
@@ -198,11 +198,11 @@ def test_a_supervisor_without_a_free_descriptor_goes_on(tmp_path: Path) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
     try:
         heard = ends[0].receive()
-        ends[1].answer()
+        ends[1].echo_probes()
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
     assert heard == []
     assert all(end.stuck and not end.descriptors for end in ends), "a waiting connection would make the loop spin"
     ends[0].receive()
-    ends[1].answer()
+    ends[1].echo_probes()
     assert all(end.descriptors and not end.stuck for end in ends)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.lanes.lane import Lane, dial, introduce, socket_path
+from logeion.actors.lanes.lane import Lane, dial, set_process_hello, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, DescribeLog, Hello, Ping, Pong
 from logeion.actors.runtime import resident
@@ -26,7 +26,7 @@ class Suspended(House):
     async def begin(self) -> None:
         self.heard: list[AnyMessage] = []
         self.actor, path = self.start("a", Quiet), socket_path(self.folder / "run", "a")
-        await self.until(lambda: self.actor.serves)
+        await self.until(lambda: self.actor.has_served)
         self.actor.loop.enter(self.actor.system.listen, path, self._accept)
         self.actor.system.suspend()
         self.lane = await dial(self.loop, path)
@@ -42,7 +42,7 @@ class Suspended(House):
 
 @pytest.fixture
 async def house(tmp_path: Path) -> AsyncIterator[Suspended]:
-    introduce(Hello(actor="test", kind="gateway", node=1, pid=1))
+    set_process_hello(Hello(actor="test", kind="gateway", node=1, pid=1))
     (tmp_path / "run").mkdir()
     house = Suspended(tmp_path)
     await house.begin()
@@ -58,7 +58,7 @@ async def test_the_messages_of_a_new_lane_arrive_until_the_actor_closes_it(house
     house.hangs_up = hangs_up
     for _ in range(2):
         house.lane.tell(DescribeLog())
-    await house.until(lambda: house.actor.loop.work().waiting == 2)
+    await house.until(lambda: house.actor.loop.work_metrics().waiting == 2)
     house.actor.system.resume(ignore)
     assert house.heard == [DescribeLog()] * (1 if hangs_up else 2)
 
@@ -77,8 +77,8 @@ async def test_a_ping_is_answered_unless_the_job_is_overdue_without_waiting_for_
     house: Suspended, monkeypatch: pytest.MonkeyPatch, limit_s: float, states: str, alive: bool
 ) -> None:
     monkeypatch.setattr(resident, "HUNG_S", limit_s)
-    monkeypatch.setattr(house.actor.system, "activity", lambda pid: (states, 0))
+    monkeypatch.setattr(house.actor.system, "process_activity", lambda pid: (states, 0))
     replies: list[object] = []
     house.lane.call(Ping(), on_reply=replies.append, timeout_s=60)
-    await house.until(lambda: replies or house.actor.loop.work().waiting)
+    await house.until(lambda: replies or house.actor.loop.work_metrics().waiting)
     assert replies == [Pong()] * alive

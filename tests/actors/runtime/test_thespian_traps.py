@@ -143,7 +143,7 @@ def test_a_sigterm_right_after_the_fork_ends_the_child() -> None:
     children: list[Any] = []
 
     def child() -> None:
-        thespian_traps._enter("test child")
+        thespian_traps._init_forked_process("test child")
         signal.pause()
 
     def create(kind: type, **_: Any) -> object:
@@ -172,7 +172,7 @@ def test_a_forked_process_keeps_only_what_it_should() -> None:
     def child() -> None:
         thespian_traps._kept.update((kept, kept_out))
         signal.signal(signal.SIGTERM, lambda *_: os._exit(5))
-        thespian_traps._enter("test child")
+        thespian_traps._init_forked_process("test child")
         open_ones = []
         for descriptor in (read, write, kept, kept_out):
             try:

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
+from logeion.actors.lanes.lane import Lane, LaneListener, set_process_hello, socket_path
 from logeion.actors.lanes.scopes import running
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.runtime import shared_metadata as module
@@ -30,7 +30,7 @@ class Controller:
     """It has just started: ``end`` is what it knows, ``committed`` what a leader says once there is one."""
 
     def __init__(self, folder: Path) -> None:
-        introduce(m.Hello(actor="controller/1", kind="controller", node=1, pid=os.getpid()))
+        set_process_hello(m.Hello(actor="controller/1", kind="controller", node=1, pid=os.getpid()))
         self.end = 0
         self.committed: int | None = None
         self.asked = 0
@@ -130,7 +130,7 @@ async def until(condition: Callable[[], object]) -> None:
 
 async def reader_in(worker: WorkerShell, incarnation: int) -> Any:
     resident = worker.residents[start(worker, incarnation)]
-    await until(lambda: resident.serves)
+    await until(lambda: resident.has_served)
     return resident.shell
 
 

@@ -13,7 +13,7 @@ from logeion.actors.node.disk import directories
 from logeion.cli.main import cli
 from logeion.log.checks import held
 from logeion.log.checks.at_rest import LogAtRest
-from logeion.log.checks.dump import dump
+from logeion.log.checks.dump import dump_batches
 from logeion.log.checks.verify import verify
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
@@ -47,7 +47,7 @@ def test_after_a_power_cut_the_reader_sees_what_a_start_finds_and_no_damage(cras
             replica.log.roll()
     world.disk.crash_host(*crash)
     before = world.disk.image()
-    extent = LogAtRest(replica.directory, world.disk).extent()
+    extent = LogAtRest(replica.directory, world.disk).read_extent()
     assert verify(Path(replica.directory), world.disk).problems == []
     assert world.disk.image() == before
     log = reopen(world.disk, replica)
@@ -57,7 +57,7 @@ def test_after_a_power_cut_the_reader_sees_what_a_start_finds_and_no_damage(cras
 
 def test_a_damaged_entry_of_the_journal_does_not_hide_the_records_behind_it():
     disk, (first, _) = damaged(SyncWorld())
-    extent = LogAtRest(first.directory, disk).extent()
+    extent = LogAtRest(first.directory, disk).read_extent()
     assert extent.damaged and extent.readable_end == JOINED + 3
 
 
@@ -70,12 +70,12 @@ def test_a_stray_has_its_own_records_of_the_journal_and_no_others(tmp_path):
     for path, file in after_power_cut(world).names.items():
         if path.startswith(stray.directory):
             (tmp_path / "orders-0" / Path(path).name).write_bytes(file.data)
-    aside = directories.put_aside(tmp_path, "orders", TOPIC_ID, 0, names.STRAY)
+    aside = directories.rename_aside(tmp_path, "orders", TOPIC_ID, 0, names.STRAY)
     assert dumped(aside)[-1] == "own" and not any(b"secret" in file.read_bytes() for file in aside.iterdir())
 
 
 def dumped(directory):
-    return [row["records"][0]["value"] for row in dump(directory, records=True)]
+    return [row["records"][0]["value"] for row in dump_batches(directory, records=True)]
 
 
 def test_records_that_are_set_aside_outlast_a_cut_above_the_watermark_and_a_later_loss(tmp_path):
@@ -84,7 +84,7 @@ def test_records_that_are_set_aside_outlast_a_cut_above_the_watermark_and_a_late
     append(log, b"stays")
     for value in (b"first", b"second"):
         append(log, value)
-        aside = Path(log.set_aside(1))
+        aside = Path(log.back_up_records_from(1))
         log.truncate(1)
     log.close()
     assert (dumped(aside), dumped(aside / "2")) == (["stays", "first"], ["stays", "second"])
@@ -104,11 +104,11 @@ def written(directory, *, failed=False, rebooted=False, files=None):
     for value in VALUES.values():
         append(log, value)
     log.advance_high_watermark(log.sync())
-    log.durability.raise_saved_end()
+    log.durability.advance_saved_synced_end()
     log.durability.write_recovery_point(10)
     if failed:
         append(log, b"not synced")
-        log.note_sync_failed(StorageError("Input/output error"))
+        log.on_sync_failed(StorageError("Input/output error"))
     log.close(clean=False)
     if rebooted:
         spoil(directory / names.RECOVERY_POINT, Files().boot_id().encode())
@@ -163,12 +163,12 @@ def long_log(directory, values):
     for value in values:
         append(log, value)
     log.advance_high_watermark(log.sync())
-    log.durability.raise_saved_end()
+    log.durability.advance_saved_synced_end()
     log.durability.write_recovery_point(log.end_offset)
     positions = [log.position_of(offset)[1] for offset in range(log.end_offset)]
-    log.note_sync_failed(StorageError("Input/output error"))
+    log.on_sync_failed(StorageError("Input/output error"))
     log.close(clean=False)
-    return directory / (names.stem(0) + names.LOG), positions
+    return directory / (names.segment_stem(0) + names.LOG), positions
 
 
 def wipe_header(segment, position):
@@ -200,7 +200,7 @@ def test_without_an_index_the_batches_behind_a_lost_block_are_found_but_none_ins
     assert served(segment.parent) == {at: value for at, value in VALUES.items() if at != 5}
 
 
-SWAP = names.stem(0) + names.LOG + names.SWAP
+SWAP = names.segment_stem(0) + names.LOG + names.SWAP
 
 
 @pytest.mark.parametrize("failed", [False, True])
@@ -253,7 +253,7 @@ def test_accept_loss_leaves_alone_a_sound_log_a_replica_and_the_metadata_log(tmp
     directory = written(tmp_path / "t-0")
     assert "no record is damaged" in command("accept-loss", directory).stderr
     spoil_record(directory, 3)
-    held.note(Store(Files(), str(directory)), (TOPIC_ID, 0))
+    held.write_held_file(Store(Files(), str(directory)), (TOPIC_ID, 0))
     assert "from the other replicas" in command("accept-loss", directory).stderr
     (directory / names.QUORUM_STATE).touch()
     assert "cannot have gaps" in command("accept-loss", directory).stderr

@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from logeion.actors.storage.bell import SLOTS, BellReader, Ringer, slot_of
+from logeion.actors.storage.bell import SLOTS, BellReader, Ringer, partition_slot
 from logeion.log.disk.files import Files
 
 SOME = [1, 2, SLOTS - 1]
@@ -28,20 +28,20 @@ def bell_readers(tmp_path: Path) -> Iterator[list[BellReader]]:
 
 def ring(folder: Path, slot: int, files: Files | None = None) -> None:
     ringer = Ringer(files or Files(), folder, slot, Random())
-    ringer.ring()
+    ringer.notify_gateways()
     ringer.close()
 
 
 def test_partitions_use_all_slots_but_the_first() -> None:
-    assert {slot_of("a" * 32, index) for index in range(SLOTS)} == set(range(1, SLOTS))
+    assert {partition_slot("a" * 32, index) for index in range(SLOTS)} == set(range(1, SLOTS))
 
 
 def test_each_gateway_hears_each_ring_once(tmp_path: Path, bell_readers: list[BellReader]) -> None:
     ringer = Ringer(Files(), tmp_path, SLOTS - 1, Random(0))
     for _ in range(3):
-        assert [bell_reader.rung(SOME) for bell_reader in bell_readers] == [[], []]
-        ringer.ring()
-        assert [bell_reader.rung(SOME) for bell_reader in bell_readers] == [[SLOTS - 1]] * 2
+        assert [bell_reader.poll_changed_slots(SOME) for bell_reader in bell_readers] == [[], []]
+        ringer.notify_gateways()
+        assert [bell_reader.poll_changed_slots(SOME) for bell_reader in bell_readers] == [[SLOTS - 1]] * 2
     ringer.close()
 
 
@@ -60,25 +60,25 @@ def test_after_a_failed_ring_all_slots_count_as_rung_even_if_others_go_on(
     with mock.patch.object(failing, "pwritev", side_effect=OSError(errno.ENOSPC, "full")):
         ring(tmp_path, 1, failing)
     ring(tmp_path, SLOTS - 1)
-    assert first.rung(SOME) == SOME and not first.works
+    assert first.poll_changed_slots(SOME) == SOME and not first.works
     first.open()
-    assert first.works and first.rung(SOME) == []
-    assert second.rung(SOME) == SOME and second.works
+    assert first.works and first.poll_changed_slots(SOME) == []
+    assert second.poll_changed_slots(SOME) == SOME and second.works
 
 
 def test_a_bell_that_cannot_be_read_counts_as_rung(bell_readers: list[BellReader]) -> None:
     with mock.patch.object(Files, "pread", side_effect=OSError(errno.EIO, "broken")):
-        assert bell_readers[0].rung(SOME) == SOME and not bell_readers[0].works
+        assert bell_readers[0].poll_changed_slots(SOME) == SOME and not bell_readers[0].works
 
 
 def test_a_repeated_stamp_does_not_hide_the_ring_of_another_partition(
     tmp_path: Path, bell_readers: list[BellReader]
 ) -> None:
     first, second = (Ringer(Files(), tmp_path, 1, Random(seed)) for seed in range(2))
-    first.ring(-7)
-    assert bell_readers[0].rung([1]) == [1] and bell_readers[0].shows(1, -7)
-    second.ring(8)
-    first.ring(-7)
-    assert bell_readers[0].rung([1]) == [1] and not bell_readers[0].shows(1, -7)
+    first.notify_gateways(-7)
+    assert bell_readers[0].poll_changed_slots([1]) == [1] and bell_readers[0].slot_has_stamp(1, -7)
+    second.notify_gateways(8)
+    first.notify_gateways(-7)
+    assert bell_readers[0].poll_changed_slots([1]) == [1] and not bell_readers[0].slot_has_stamp(1, -7)
     first.close()
     second.close()

@@ -50,11 +50,11 @@ def test_what_is_not_cached_is_read_first_and_what_is_cached_at_once(tmp_path: P
         files = system.files = Cold()
         cold = ColdReads(system)
         warmed = asyncio.Event()
-        assert not cold.warm([piece], warmed.set)
+        assert not cold.ensure_cached([piece], warmed.set)
         await asyncio.wait_for(warmed.wait(), 10)
         assert files.loaded == list(range(0, SIZE, PIECE))
         assert threading.current_thread() not in files.threads
-        assert cold.warm([piece], warmed.set)
+        assert cold.ensure_cached([piece], warmed.set)
         cold.close()
 
     with path.open("rb") as file:

@@ -51,7 +51,7 @@ class World:
 
     @property
     def saved(self):
-        return self.log.store.decoded(names.STATE, State.decode).high_watermark
+        return self.log.store.read_decoded(names.STATE, State.decode).high_watermark
 
 
 @pytest.fixture
@@ -96,7 +96,7 @@ def test_after_close_no_step_is_deferred(busy):
 
 
 def test_the_state_of_a_failed_log_stays_as_it_is(busy):
-    busy.log.durability.fail(StorageError("half a cut", "/data/orders-0"))
+    busy.log.durability.fence_log(StorageError("half a cut", "/data/orders-0"))
     busy.commits.close()
     assert busy.saved == BUSY_STEPS
 

@@ -10,7 +10,7 @@ from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.runtime.loop.pacer import Line
 from logeion.actors.storage import compaction_backlog
 from logeion.actors.storage.compaction_backlog import SIZE_MIN, WARN_AFTER_S, CompactionBacklog
-from logeion.actors.tree.log_figures import described
+from logeion.actors.tree.log_figures import describe_logs
 from logeion.log.steps import Claim
 from tests.actors.partition.test_leader import UNSYNCED, append, keyed, running, serving, until_due
 from tests.harness.async_polling import until
@@ -21,24 +21,24 @@ SIZE = 100 * SIZE_MIN
 def test_the_urgency_rises_with_the_growth_and_lasts_for_one_more_compaction() -> None:
     backlog, found = CompactionBacklog(), []
     for percent in 10, 50, 300, 10, 10:
-        backlog.on_due(SIZE, 0)
-        backlog.on_measured(SIZE * percent // 100, 0)
+        backlog.on_compaction_due(SIZE, 0)
+        backlog.on_growth_measured(SIZE * percent // 100, 0)
         found.append(backlog.urgency)
     assert found == [0, 0.5, 1, 1, 0]
 
 
 def test_a_tiny_log_that_doubles_is_not_behind() -> None:
     backlog = CompactionBacklog()
-    backlog.on_due(1000, 0)
-    backlog.on_measured(100_000, 3600)
+    backlog.on_compaction_due(1000, 0)
+    backlog.on_growth_measured(100_000, 3600)
     assert not backlog.urgency and not backlog.cannot_keep_up
 
 
 def test_only_lasting_growth_gives_a_warning() -> None:
     backlog, found, now = CompactionBacklog(), [], 1000.0
     for appended in SIZE, 0, 0, SIZE, SIZE, SIZE, 0, 0:
-        backlog.on_due(SIZE, now)
-        backlog.on_measured(appended, now := now + 0.4 * WARN_AFTER_S)
+        backlog.on_compaction_due(SIZE, now)
+        backlog.on_growth_measured(appended, now := now + 0.4 * WARN_AFTER_S)
         found.append(backlog.cannot_keep_up)
     assert found == [False] * 5 + [True, True, False]
 
@@ -50,14 +50,14 @@ async def test_a_log_that_doubles_while_another_is_compacted_is_named_until_it_h
         residents = [Mock(shell=Mock(ReplicaShell, serving=leader, serves=True), ending=False)]
 
         def read_warnings() -> list[str]:
-            return described(residents, DescribeLogs(warnings=True)).warnings
+            return describe_logs(residents, DescribeLogs(warnings=True)).warnings
 
         async def write(count: int) -> None:
             for _ in range(count):
                 await lane.request(append(), [keyed((b"key", bytes(500)))], timeout_s=60)
 
         other = Line(work.pacer, work.loop)
-        work.pacer.claim(Claim("a map of keys"), other)
+        work.pacer.request_claim(Claim("a map of keys"), other)
         await write(8)
         await until_due(leader)
         with patch.multiple(compaction_backlog, SIZE_MIN=1, WARN_AFTER_S=0):

@@ -14,7 +14,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from logeion.actors.lanes.lane import Lane, RefusedError, dial, introduce, socket_path
+from logeion.actors.lanes.lane import Lane, RefusedError, dial, set_process_hello, socket_path
 from logeion.actors.messages import DescribeLogs, Hello, TrimLog, leader_socket
 from logeion.actors.messages.exit_codes import EXIT_STORAGE
 from logeion.actors.partition.actor import PartitionShell
@@ -22,11 +22,11 @@ from logeion.actors.runtime.resident import KILLED
 from logeion.actors.runtime.system import System
 from logeion.actors.storage import disk_jobs
 from logeion.actors.storage.shell import LogShell
-from logeion.actors.tree.log_figures import described
+from logeion.actors.tree.log_figures import describe_logs
 from logeion.log.disk import loop_guard
 from logeion.log.disk.files import Files
 from logeion.log.disk.loop_guard import report_race
-from logeion.log.reading.lookup import find_timestamp
+from logeion.log.reading.lookup import timestamp_at_offset
 from logeion.wire.errors import KafkaStorageError
 from tests.actors.partition.test_leader import TOPIC, append, batch
 from tests.actors.runtime.test_resident import House
@@ -45,7 +45,7 @@ class Trimming(House):
         self.disk_answers, reached = threading.Event(), threading.Event()
         lead = partial(PartitionShell, shared=shared_of(System(self.loop)))
         self.slow, self.other = (self.start(str(at), lead, topic_id=TOPIC, partition=at, epoch=1) for at in (0, 1))
-        await self.until(lambda: self.slow.serves and self.other.serves)
+        await self.until(lambda: self.slow.has_served and self.other.has_served)
         paths = [socket_path(self.folder / "run", leader_socket(TOPIC, at)) for at in (0, 1)]
         self.slow_lane, self.other_lane = [await dial(self.loop, path) for path in paths]
         await produce(self.slow_lane)
@@ -68,7 +68,7 @@ def produce(lane: Lane) -> asyncio.Future[Any]:
 @pytest.fixture
 async def house(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Trimming]:
     monkeypatch.setattr(LogShell, "tells_node", False)
-    introduce(Hello(actor="test", kind="gateway", node=1, pid=1))
+    set_process_hello(Hello(actor="test", kind="gateway", node=1, pid=1))
     (tmp_path / "run").mkdir()
     house = Trimming(tmp_path)
     await house.begin()
@@ -85,7 +85,7 @@ async def house(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 @pytest.mark.anyio
 async def test_only_the_actor_of_the_job_waits_and_its_requests_keep_their_order(house: Trimming) -> None:
     waiting = [produce(house.slow_lane) for _ in range(3)]
-    await house.until(lambda: house.slow.loop.work().waiting == 3)
+    await house.until(lambda: house.slow.loop.work_metrics().waiting == 3)
     assert (await produce(house.other_lane)).base_offset == 0
     assert house.slow.shell.serving.log.end_offset == 1 and not house.trim.done()
     house.disk_answers.set()
@@ -98,16 +98,16 @@ async def test_a_log_refuses_other_threads_until_its_job_has_ended(house: Trimmi
     log = house.slow.shell.serving.log
     uses = (
         log.roll,
-        log.links.give_up,
+        log.links.leave_and_clean_up,
         log.rest,
         partial(log.advance_high_watermark, 1),
-        partial(find_timestamp, log, 1),
+        partial(timestamp_at_offset, log, 1),
     )
     for use in uses:
         with pytest.raises(AssertionError, match=loop_guard.RACE_WARNING):
             use()
     for asked in DescribeLogs(), DescribeLogs(warnings=True), DescribeLogs(times_of=[(TOPIC, 0, 0)]):
-        described([house.slow], asked)
+        describe_logs([house.slow], asked)
     house.disk_answers.set()
     await house.trim
     await house.until(lambda: not house.slow.loop.suspended)
@@ -124,7 +124,7 @@ def test_a_node_reports_a_race_by_a_line_that_fails_a_test(caplog: pytest.LogCap
 async def test_health_sees_a_job_that_hangs(house: Trimming, monkeypatch: pytest.MonkeyPatch) -> None:
     for limit_s, partitions in (600, [0, 1]), (0, [1]):
         monkeypatch.setattr(disk_jobs, "OVERDUE_S", limit_s)
-        able = described([house.slow, house.other], DescribeLogs(clients=True)).able
+        able = describe_logs([house.slow, house.other], DescribeLogs(clients=True)).able
         assert able == [(TOPIC, partition) for partition in partitions]
 
 
@@ -188,8 +188,8 @@ def test_a_sync_in_a_watched_thread_writes_a_line_that_fails_a_test(
 ) -> None:
     sync = partial(Files().sync_dir, str(tmp_path))
     with ThreadPoolExecutor(1) as loop:
-        loop.submit(loop_guard.watch).result()
-        loop.submit(loop_guard.exempt, sync).result()
+        loop.submit(loop_guard.forbid_sync_in_thread).result()
+        loop.submit(loop_guard.call_with_sync_allowed, sync).result()
         sync()
         assert not caplog.text
         loop.submit(sync).result()

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from logeion.actors.storage.journal_syncs import ENOUGH_LOGS, MAX_AGE_S, PAUSE_S, RENEWALS_BY
 from logeion.actors.storage.sync_machine import JOIN_AFTER, JOIN_PAUSE_S
 from logeion.actors.storage.sync_pace import LATE_S
-from logeion.log.checks.dump import dump
+from logeion.log.checks.dump import dump_batches
 from logeion.log.checks.verify import verify
 from logeion.log.config import LogConfig
 from logeion.log.disk import journal, redo
@@ -215,7 +215,7 @@ def test_a_sync_of_the_journal_that_fails_late_acknowledges_nothing(world, meanw
         served[0].syncer.resume()
     world.go_on()
     assert [(replica.ends[-1], replica.log.synced_end) for replica in served] == [(JOINED, JOINED)] * 2
-    assert all(replica.log.failed for replica in served)
+    assert all(replica.log.fatal_error for replica in served)
 
 
 @inline_and_in_thread
@@ -233,7 +233,7 @@ def test_records_that_a_failed_sync_of_the_segment_has_lost_come_back_from_the_j
 def test_a_worker_that_died_of_a_failed_sync_has_its_entries_applied_without_a_reboot(world):
     (replica,) = joined(world, 1)
     produce(world, [replica], b"acknowledged")
-    segment = world.disk.names[f"{replica.directory}/{names.stem(0)}.log"]
+    segment = world.disk.names[f"{replica.directory}/{names.segment_stem(0)}.log"]
     # The kernel has given up the pages, and dropped them from its cache.
     segment.pending, segment.data = [], segment.synced.ljust(len(segment.data), b"\0")
     world.disk.crash_process()
@@ -284,15 +284,15 @@ def test_a_sync_of_the_journal_that_hangs_holds_up_only_the_logs_of_its_turn(wor
 def test_a_sync_is_short_only_for_a_small_append_while_the_journal_is_free(world):
     first, second = joined(world, 2)
     first.produce()
-    assert first.syncer.is_short
+    assert first.syncer.expects_quick_sync
     world.system.waits_for_disk = False
     world.system.loop.run()
     world.system.waits_for_disk = True
     second.produce()
-    assert second.log.links.fits and not second.syncer.is_short
+    assert second.log.links.fits_in_one_entry and not second.syncer.expects_quick_sync
     world.go_on()
     second.produce(b"L" * ENTRY_BYTES)
-    assert not second.syncer.is_short
+    assert not second.syncer.expects_quick_sync
 
 
 def test_a_cut_while_the_journal_is_synced_does_not_count_for_new_records(world):
@@ -313,7 +313,7 @@ def test_a_link_that_a_power_cut_would_bring_back_is_gone_for_good_before_a_cut(
     (replica,) = joined(world, 1)
     produce(world, [replica], b"removed")
     replica.log.sync()
-    replica.log.links.give_up()
+    replica.log.links.leave_and_clean_up()
     end = JOINED if cut is Log.truncate else 0
     before = world.disk.steps
     cut(replica.log, end)
@@ -328,10 +328,10 @@ def test_a_segment_that_retention_has_removed_does_not_come_back(world):
     replica.log.advance_high_watermark(JOINED + 1)
     replica.log.roll()
     replica.log.delete_before(JOINED + 1)
-    replica.log.store.sync_names()
+    replica.log.store.sync_directory()
     disk = after_power_cut(world)
     assert links(disk) and records_of(reopen(disk, replica)) == {}
-    assert f"{replica.directory}/{names.stem(0)}.log" not in disk.names
+    assert f"{replica.directory}/{names.segment_stem(0)}.log" not in disk.names
 
 
 @inline_and_in_thread
@@ -343,10 +343,10 @@ def test_a_link_that_cannot_be_removed_keeps_compaction_off_its_segment(world):
     replica.log.roll()
     world.disk.fail("unlink", ".journal", errno.EIO, times=99)
     produce(world, [replica])
-    replica.log.links.give_up()
+    replica.log.links.leave_and_clean_up()
     assert compact(replica.log, NOW) == 0
     world.disk.heal()
-    replica.log.links.give_up()
+    replica.log.links.leave_and_clean_up()
     assert compact(replica.log, NOW) > 0
 
 
@@ -357,17 +357,20 @@ def test_a_moved_log_is_opened_while_its_old_journal_goes_on(world):
         produce(world, [first, second, stays][number - 1 :], bytes(20_000), times=40)
         replica.syncer.close()
         replica.log.close(clean=False)
-        world.disk.names[f"{replica.directory}/{names.stem(0)}.log"].data[-40 * 20_000 :] = bytes(40 * 20_000)
+        world.disk.names[f"{replica.directory}/{names.segment_stem(0)}.log"].data[-40 * 20_000 :] = bytes(40 * 20_000)
         assert len(records_of(reopen(world.disk, replica, journals=journals))) == JOINED + 40 * number
 
 
 def test_an_idle_log_gives_up_its_link_before_it_rests(world):
     (replica,) = joined(world, 1)
     produce(world, [replica])
-    assert [replica.log.rest(), replica.log.rest()] == [False, False] and replica.log.links.spent
-    replica.syncer.background()
+    assert [replica.log.close_files_if_idle(), replica.log.close_files_if_idle()] == [
+        False,
+        False,
+    ] and replica.log.links.spent
+    replica.syncer.sync_in_background()
     world.go_on()
-    assert [replica.log.rest(), replica.log.rest()] == [False, True]
+    assert [replica.log.close_files_if_idle(), replica.log.close_files_if_idle()] == [False, True]
     assert links(world.disk) == [] and not world.disk.descriptors
 
 
@@ -375,7 +378,7 @@ def test_a_topic_that_changes_to_flush_os_has_its_entries_synced_once(world):
     (replica,) = joined(world, 1)
     produce(world, [replica])
     replica.log.configure(LogConfig(flush="os"))
-    replica.syncer.background()
+    replica.syncer.sync_in_background()
     world.go_on()
     assert links(world.disk) == [] and replica.log.durability.stored_end == JOINED + 1
 
@@ -417,7 +420,7 @@ def test_entries_do_not_hide_that_a_segment_was_cut_short_without_a_reboot(world
     (replica,) = joined(world, 1)
     produce(world, [replica], bytes(5_000), times=3)
     world.disk.crash_process()
-    world.disk.names[f"{replica.directory}/{names.stem(0)}.log"].cut(100)
+    world.disk.names[f"{replica.directory}/{names.segment_stem(0)}.log"].cut(100)
     for _ in range(2):
         with pytest.raises(DamageError, match="lacks the bytes from 100"):
             reopen(world.disk, replica, replicated=True)
@@ -427,8 +430,8 @@ def test_entries_do_not_hide_that_a_segment_was_cut_short_without_a_reboot(world
 def test_a_repair_sees_the_entries_and_knows_how_far_the_log_went(world):
     disk, (first, _) = damaged(world)
     store = Store(disk, first.directory)
-    mending.begin(store, first.log.config, "a test")
-    scrub = mending.scrubbed(store, first.log.config, replicated=True)
+    mending.begin_repair(store, first.log.config, "a test")
+    scrub = mending.scrub_whole_log(store, first.log.config, replicated=True)
     assert ([hole.start for hole in scrub.holes], scrub.survey.certain) == ([JOINED + 1], JOINED + 3)
     assert len(links(disk)) == 1
 
@@ -548,7 +551,7 @@ def test_a_damaged_entry_does_no_harm_if_the_segment_has_its_bytes(world):
 def test_dump_and_verify_show_the_log_with_its_entries_and_change_nothing(world):
     disk, (first, second) = damaged(world)
     before = disk.image()
-    rows = list(dump(Path(second.directory), records=True, files=disk))
+    rows = list(dump_batches(Path(second.directory), records=True, files=disk))
     assert [row["records"][0]["value"] for row in rows[JOINED:]] == ["before", "damaged", "behind"]
     sound, bad = verify(Path(second.directory), disk), verify(Path(first.directory), disk)
     assert (sound.end_offset, sound.problems) == (JOINED + 3, [])
@@ -570,7 +573,7 @@ def test_damage_costs_only_the_entries_that_it_touches(entries, data):
     spoiled[data.draw(st.integers(0, len(spoiled) - 1))] ^= data.draw(st.integers(1, 255))
     pieces[bad] = spoiled[: data.draw(st.integers(1, len(spoiled)))] + b"\xff" * data.draw(st.integers(0, 9))
     whole = b"".join(pieces)
-    found = [journal.decode(whole[at : at + size]) for _, at, size in journal.places(mark, whole)]
+    found = [journal.decode(whole[at : at + size]) for _, at, size in journal.locate_entries(mark, whole)]
     intact = [entry for entry in entries if journal.encode(mark, entry) in whole]
     assert [entry for entry in found if entry is not None] == intact and len(intact) >= len(entries) - 1
 
@@ -601,26 +604,29 @@ def test_the_last_append_in_memory_has_the_bytes_of_the_segment(steps):
             log.roll()
         else:
             replica.produce(bytes(ENTRY_BYTES) if step == "large" else step.encode())
-        end = log.active.size
-        for position in {log.position_of(offset)[1] for offset in range(log.active.base, log.end_offset)}:
-            assert log.links.last_append(position, end - position) in (b"", log.active.read(position, end - position))
+        end = log.active_segment.size
+        for position in {log.position_of(offset)[1] for offset in range(log.active_segment.base, log.end_offset)}:
+            assert log.links.buffered_last_append(position, end - position) in (
+                b"",
+                log.active_segment.read(position, end - position),
+            )
 
 
 def test_only_the_whole_last_append_is_kept_for_followers(world):
     (replica,) = joined(world, 1)
-    log, first = replica.log, replica.log.active.size
+    log, first = replica.log, replica.log.active_segment.size
     replica.produce(b"a")
-    size = log.active.size - first
+    size = log.active_segment.size - first
     replica.produce(b"b")
-    assert log.links.last_append(first + size, size) == log.active.read(first + size, size)
-    assert log.links.last_append(first, size) == log.links.last_append(first, 2 * size) == b""
+    assert log.links.buffered_last_append(first + size, size) == log.active_segment.read(first + size, size)
+    assert log.links.buffered_last_append(first, size) == log.links.buffered_last_append(first, 2 * size) == b""
 
 
 def test_applied_entries_survive_a_second_power_cut_once_their_links_are_gone(world):
     (replica,) = joined(world, 1)
     produce(world, [replica], b"acknowledged")
     disk = after_power_cut(world)
-    redo.detach(Store(disk, replica.directory))
+    redo.detach_from_journals(Store(disk, replica.directory))
     disk.crash_host("lost", "lost")
     assert links(disk) == []
     assert records_of(reopen(disk, replica)).get(JOINED) == b"acknowledged"

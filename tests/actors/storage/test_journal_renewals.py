@@ -202,10 +202,10 @@ def test_the_saved_end_excludes_records_that_only_the_journal_has(world):
     replica = renewing(world)
     world.system.pool.work()
     assert is_acknowledged_without_a_thread(world, replica, b"only in the journal")
-    replica.log.durability.raise_saved_end()
-    segment = replica.log.store.path(replica.log.active.name + names.LOG)
+    replica.log.durability.advance_saved_synced_end()
+    segment = replica.log.store.path(replica.log.active_segment.name + names.LOG)
     assert b"only in the journal" not in after_power_cut(world).names[segment].data
-    assert replica.log.store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) == JOINED + 1
+    assert replica.log.store.read_decoded(names.SYNCED_END, checkpoints.decode_synced_end) == JOINED + 1
 
 
 @pytest.mark.parametrize("pause_s", range(28, 64, 4))
@@ -224,7 +224,7 @@ def test_logs_that_are_back_from_a_pause_wait_for_no_segment_at_the_end_of_the_j
 def test_an_append_that_meets_the_renewal_of_its_idle_log_is_durable(world):
     (replica,) = joined(world, 1)
     wait(world, JOIN_PAUSE_S + 1)
-    replica.syncer.renew()
+    replica.syncer.renew_journal_link()
     produce(world, [replica])
     assert links(world.disk) == []
     assert reopen(after_power_cut(world), replica).end_offset == replica.ends[-1] == JOINED + 1

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.gateway.records.fetch import fetch
+from logeion.actors.gateway.records.fetch import handle_fetch
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.messages import Advanced
 from logeion.actors.settings.config import Config
@@ -28,23 +28,23 @@ def test_a_write_that_fails_leaves_nothing_that_a_gateway_takes_for_all_there_is
             MemoryDisk(),
         )
         gateway.partitions.sources.descriptors.files = disk
-        gateway.apply(0, len(RECORDS), RECORDS, False)
+        gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
         topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        link = gateway.partitions.link(topic, 0)
+        link = gateway.partitions.get_or_create_link(topic, 0)
         disk.mkdir(link.source.view.directory)
         told = StateFile(disk, link.source.view.directory)
         told.write(state(5))
         leader = await Leader.of(link, state(0))
-        assert link.source.look() and link.source.state == state(5)
+        assert link.source.refresh_from_state_file() and link.source.state == state(5)
         disk.fail("write", "leader-state", errno.ENOSPC)
         with pytest.raises(OSError, match="leader-state"):
             told.write(state(6))
-        assert not link.source.look() and not link.source.look()
+        assert not link.source.refresh_from_state_file() and not link.source.refresh_from_state_file()
         told.write(state(5))
-        assert link.source.look()
+        assert link.source.refresh_from_state_file()
         told.write(state(7))
-        assert link.source.look() and link.source.state == state(7)
+        assert link.source.refresh_from_state_file() and link.source.state == state(7)
         told.close()
         gateway.close()
         leader.close()
@@ -57,17 +57,17 @@ def test_who_waits_is_woken_by_old_news_if_another_reader_has_found_newer(tmp_pa
 
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
-        gateway.apply(0, len(RECORDS), RECORDS, False)
+        gateway.apply_metadata(0, len(RECORDS), RECORDS, False)
         topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        link = gateway.partitions.link(topic, 0)
+        link = gateway.partitions.get_or_create_link(topic, 0)
         log = open_log(None, Path(link.source.view.directory))
         log.become_leader(3)
         told = StateFile(Files(), link.source.view.directory)
 
         def now() -> Advanced:
             log.advance_high_watermark(log.end_offset)
-            segment, position = log.watermark.position()
+            segment, position = log.watermark.file_position()
             end = log.end_offset
             return Advanced(
                 epoch=3, epoch_start=0, log_start=0, high_watermark=end, end=end, segment=segment, position=position
@@ -75,13 +75,13 @@ def test_who_waits_is_woken_by_old_news_if_another_reader_has_found_newer(tmp_pa
 
         told.write(now())
         leader = await Leader.of(link, now())
-        reader = Request(gateway, fetch, fetching(0))
-        assert leader.lane.unanswered == 1 and not reader.answers
+        reader = Request(gateway, handle_fetch, fetching(0))
+        assert leader.lane.pending_request_count == 1 and not reader.answers
         append(log, b"first")
         first = now()
         append(log, b"second")
         told.write(now())
-        assert link.source.look()
+        assert link.source.refresh_from_state_file()
         leader.answer(first)
         await asyncio.sleep(0)
         assert reader.answers[0].responses[0].partitions[0].high_watermark == 2

@@ -24,7 +24,7 @@ from logeion.log.disk.files import Files
 from logeion.log.formats import names
 from logeion.log.formats.epochs import EpochCache
 from logeion.log.log import Log
-from logeion.log.restart.opening import is_young, was_appending
+from logeion.log.restart.opening import crashed_while_appending, is_young
 from tests.actors.partition.test_leader import TOPIC
 from tests.actors.runtime.test_resident import House
 from tests.actors.specs import leader_spec
@@ -67,16 +67,17 @@ def test_old_logs_open_and_begin_their_epochs_with_one_sync_in_all() -> None:
     world, served = make_old_logs(5)
     world, since = restart(world), len(world.disk.trace)
     assert all(
-        was_appending(world.disk, each.directory) and not is_young(world.disk, each.directory) for each in served
+        crashed_while_appending(world.disk, each.directory) and not is_young(world.disk, each.directory)
+        for each in served
     )
     logs = [reopen(world.disk, replica) for replica in served]
     for log in logs:
-        EpochSync(log, log.state.draft_epoch(7), world.syncs, partial(log.state.adopt_epoch, 7))
+        EpochSync(log, log.state.draft_epoch_checkpoint(7), world.syncs, partial(log.state.commit_epoch_checkpoint, 7))
     check_power_cuts(world, served[0], RECORDS, [(0, 0)])
     world.go_on()
     for log in logs:
         log.become_leader(7)
-        assert log.store.decoded(names.EPOCHS, EpochCache.decode).entries == [(0, 0), (7, RECORDS)]
+        assert log.store.read_decoded(names.EPOCHS, EpochCache.decode).entries == [(0, 0), (7, RECORDS)]
     assert len(world.synced(since)) == 1
     check_power_cuts(world, served[0], RECORDS, [(0, 0)])
     append(logs[0], b"v")
@@ -92,10 +93,10 @@ def test_an_old_log_whose_start_may_need_a_sync_is_left_to_a_thread(event: str) 
         "clean close": replica.log.close,
         "roll": replica.log.roll,
         "empty epoch": partial(replica.log.become_leader, 7),
-        "draft": partial(replica.log.state.draft_epoch, 7),
+        "draft": partial(replica.log.state.draft_epoch_checkpoint, 7),
     }
     events[event]()
-    assert not was_appending(restart(world).disk, replica.directory)
+    assert not crashed_while_appending(restart(world).disk, replica.directory)
     assert reopen(world.disk, replica).epochs.entries == [(0, 0)]
 
 
@@ -208,9 +209,9 @@ async def house(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
 @pytest.mark.anyio
 async def test_a_leader_serves_only_after_the_sync_of_its_epoch(house: Starting) -> None:
-    assert not house.leader.serves and house.read_epoch() == 0
+    assert not house.leader.has_served and house.read_epoch() == 0
     house.disk_answers.set()
-    await house.until(lambda: house.leader.serves)
+    await house.until(lambda: house.leader.has_served)
     assert house.read_epoch() == 1
 
 

@@ -37,29 +37,29 @@ def settings(reserve_bytes: int = SETTING, workers: int = 1) -> Config:
 class Told(Files):
     free, disk_bytes = 0, 1 << 40
 
-    def space(self, path: str) -> tuple[int, int]:
+    def free_and_total_bytes(self, path: str) -> tuple[int, int]:
         return self.free, self.disk_bytes
 
 
 def test_the_reserve_file_follows_the_partitions_and_the_setting(tmp_path: Path) -> None:
     def filled(setting: int) -> int:
         for _ in range(5):
-            reserve.fill(str(tmp_path), settings(setting))
+            reserve.refill_reserve(str(tmp_path), settings(setting))
         return (tmp_path / reserve.NAME).stat().st_size
 
     assert filled(SETTING) == 18 * MIB
     for number in range(64):
         (tmp_path / f"logs-{number}").mkdir()
     assert [filled(setting) for setting in (SETTING, 2 * MIB, 0)] == [19 * MIB, MIB, 0]
-    assert not reserve.draw(str(tmp_path))
+    assert not reserve.release_space(str(tmp_path))
 
 
 def test_internal_topics_have_room_after_producers_are_refused(tmp_path: Path) -> None:
     system = System(Mock(), Config(node=NodeSection(data_dir=str(tmp_path))))
     system.files, found = Told(), []
     for system.files.free in (2 * SETTING, SETTING, 0):
-        room = Room(system, "logs-0").measure()
-        found.append((room.is_short, room.is_exhausted))
+        room = Room(system, "logs-0").measure_free_space()
+        found.append((room.is_low_on_space, room.is_exhausted))
     assert found == [(False, False), (True, False), (True, True)]
 
 
@@ -71,14 +71,14 @@ def test_logs_ask_a_disk_with_plenty_of_room_once_for_all_and_each_sees_a_shorta
 
     def calls(now: float, free: int) -> int:
         loop.time.return_value = now
-        disk.space = Mock(return_value=(free, 1 << 40))
-        assert [room.glance().is_short for room in rooms] == [not free] * 3
-        return disk.space.call_count
+        disk.free_and_total_bytes = Mock(return_value=(free, 1 << 40))
+        assert [room.measure_unless_plenty().is_low_on_space for room in rooms] == [not free] * 3
+        return disk.free_and_total_bytes.call_count
 
     assert [calls(now, 2 * PLENTY) for now in (0.0, 0.0, PLENTY_S)] == [3, 0, 1]
     assert [calls(2 * PLENTY_S, free) for free in (0, 0, 2 * PLENTY)] == [3, 3, 3]
-    disk.space.return_value = 0, 1 << 40
-    rooms[-1].measure()
+    disk.free_and_total_bytes.return_value = 0, 1 << 40
+    rooms[-1].measure_free_space()
     assert calls(2 * PLENTY_S, 0) == 3
 
 
@@ -86,19 +86,24 @@ def test_logs_ask_a_disk_with_plenty_of_room_once_for_all_and_each_sees_a_shorta
 async def test_writers_stop_in_their_order_and_leave_half_of_the_reserve_file(tmp_path: Path) -> None:
     system = System(asyncio.get_running_loop(), Config(node=NodeSection(data_dir=str(tmp_path))))
     system.files = disk = Told()
-    reserve.fill(str(tmp_path), settings())
+    reserve.refill_reserve(str(tmp_path), settings())
     os.truncate(tmp_path / reserve.NAME, 2 * MIB)  # a start has used the part for the journal
 
     def writers(free_mib: int) -> str:
         disk.free = free_mib * MIB
-        room = Room(system, str(tmp_path)).measure()
-        amounts = (room.for_producers, room.for_followers, room.for_compaction, room.for_coordinators)
+        room = Room(system, str(tmp_path)).measure_free_space()
+        amounts = (
+            room.free_bytes_for_producers,
+            room.free_bytes_for_followers,
+            room.free_bytes_for_compaction,
+            room.free_bytes_for_coordinators,
+        )
         return "".join("+" if amount > 0 else "-" for amount in amounts)
 
     assert [writers(free) for free in (257, 256, 128, 64, 0)] == ["++++", "-+++", "--++", "---+", "---+"]
-    assert not reserve.draw(str(tmp_path), MIB), "one write may not take half"
+    assert not reserve.release_space(str(tmp_path), MIB), "one write may not take half"
     while writers(0) != "----":
-        assert reserve.draw(str(tmp_path))
+        assert reserve.release_space(str(tmp_path))
     assert (tmp_path / reserve.NAME).stat().st_size == MIB
     disk.disk_bytes = 0
     assert writers(0) == "++++", "some file systems tell no size"
@@ -144,10 +149,10 @@ def test_the_reserve_file_has_blocks_for_all_journals_also_in_a_sparse_copy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int, allocates: bool
 ) -> None:
     if not allocates:
-        monkeypatch.setattr(host, "allocate", lambda *_: False)
+        monkeypatch.setattr(host, "allocate_blocks", lambda *_: False)
     config, file = settings(16 * MIB, workers), tmp_path / reserve.NAME
     file.touch()
     os.truncate(file, 8 * MIB)
     for _ in range(2):
-        reserve.fill(str(tmp_path), config)
-    assert 0 < workers * reserve.for_journal(config, 1 << 40) <= file.stat().st_blocks * 512 - reserve.BASE
+        reserve.refill_reserve(str(tmp_path), config)
+    assert 0 < workers * reserve.journal_budget_bytes(config, 1 << 40) <= file.stat().st_blocks * 512 - reserve.BASE

@@ -62,7 +62,7 @@ def test_new_logs_are_durable_by_the_same_call(world: SyncWorld) -> None:
 
 
 def test_new_logs_that_a_late_turn_leaves_to_the_next_are_durable(world, monkeypatch):
-    monkeypatch.setattr(world.disk, "can_sync_all", lambda path: False)
+    monkeypatch.setattr(world.disk, "can_sync_file_system", lambda path: False)
     served = world.serve(3)
     for replica in served:
         replica.produce(b"first")
@@ -116,7 +116,7 @@ def test_each_file_is_synced_where_one_call_would_not_do(
     world: SyncWorld, why: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if why == "file system":
-        monkeypatch.setattr(world.disk, "can_sync_all", lambda path: False)
+        monkeypatch.setattr(world.disk, "can_sync_file_system", lambda path: False)
     served = world.serve(3)
     if why == "two volumes":
         served[2].syncer.device = 7
@@ -153,7 +153,7 @@ def test_a_few_dirty_megabytes_are_written_along_but_not_again_and_again(
 def test_only_the_log_whose_bytes_were_not_written_is_lost(
     world: SyncWorld, together: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(world.disk, "can_sync_all", lambda path: together)
+    monkeypatch.setattr(world.disk, "can_sync_file_system", lambda path: together)
     served = world.serve(3)
     quiet(served, world)
     world.disk.fail("sync", f"orders-1/{0:020d}.log", errno.EIO)
@@ -162,7 +162,7 @@ def test_only_the_log_whose_bytes_were_not_written_is_lost(
     world.go_on()
     assert [replica.ends for replica in served] == [[2], [], [2]]
     assert [len(replica.errors) for replica in served] == [0, 1, 0]
-    assert served[1].log.failed is not None
+    assert served[1].log.fatal_error is not None
     assert world.disk.exists("/data/orders-1/storage-failed")
 
 
@@ -197,10 +197,10 @@ def test_a_producer_does_not_wait_behind_syncs_that_nobody_waits_for(world: Sync
     first, second = world.serve(2)
     quiet([first, second], world)
     append(first.log, b"v")
-    first.syncer.background()
+    first.syncer.sync_in_background()
     world.system.loop.run()
     append(second.log, b"v")
-    second.syncer.background()
+    second.syncer.sync_in_background()
     world.system.loop.run()
     second.syncer.sync(2, 2)
     world.system.loop.run()
@@ -217,10 +217,10 @@ def test_a_segment_that_is_closed_during_a_sync_is_synced_without_a_further_appe
     for _ in range(2):
         append(replica.log, b"v")
         replica.log.roll()
-        replica.syncer.background()
+        replica.syncer.sync_in_background()
         world.system.loop.run()
     world.go_on()
-    assert replica.log.synced_end == 2 and not replica.log.unsynced
+    assert replica.log.synced_end == 2 and not replica.log.unsynced_segments
 
 
 def test_who_drains_hears_when_the_sync_has_returned_and_its_failure_is_noted(world: SyncWorld) -> None:
@@ -235,7 +235,7 @@ def test_who_drains_hears_when_the_sync_has_returned_and_its_failure_is_noted(wo
     first.syncer.drain(lambda: drained.append("busy"))
     assert drained == ["idle"]
     world.go_on()
-    assert drained == ["idle", "busy"] and first.log.failed is not None
+    assert drained == ["idle", "busy"] and first.log.fatal_error is not None
     assert (first.ends, first.errors) == ([], [])
     world.busy = False
     second.produce()
@@ -280,7 +280,7 @@ class HangingFiles(Files):
         self._paths[own] = self._paths[fd]
         return own
 
-    def can_sync_all(self, path: str) -> bool:
+    def can_sync_file_system(self, path: str) -> bool:
         return False
 
     def fdatasync(self, fd: int) -> None:
@@ -369,7 +369,7 @@ def _life(disk: MemoryDisk, durable: dict[str, int]) -> None:
 def test_no_crash_point_of_shared_syncs_loses_what_a_log_was_told(together: bool) -> None:
     def crashed_at(step: int | None) -> tuple[MemoryDisk, dict[str, int]]:
         disk, durable = MemoryDisk(), dict[str, int]()
-        disk.can_sync_all = lambda path: together  # type: ignore[method-assign]
+        disk.can_sync_file_system = lambda path: together  # type: ignore[method-assign]
         disk.crash_at = step
         try:
             _life(disk, durable)
@@ -453,12 +453,12 @@ def test_logs_that_have_rolled_share_a_sync_for_which_no_other_log_waits() -> No
 @pytest.mark.parametrize("together", [False, True])
 @pytest.mark.parametrize(("logs", "each_s", "slow"), [(40, 0.004, False), (3, 0.2, True)])
 def test_only_slow_syncs_show_a_slow_disk(world, monkeypatch, together, logs, each_s, slow):
-    monkeypatch.setattr(world.disk, "can_sync_all", lambda path: together)
+    monkeypatch.setattr(world.disk, "can_sync_file_system", lambda path: together)
     quiet(served := world.serve(logs), world)
     spent, time = [], world.system.loop.time
     monkeypatch.setattr(world.system.loop, "time", lambda: time() + sum(spent))
     monkeypatch.setattr(world.disk, "fdatasync", lambda fd: spent.append(each_s))
-    monkeypatch.setattr(world.disk, "sync_all", lambda path: spent.append(logs * each_s))
+    monkeypatch.setattr(world.disk, "sync_file_system", lambda path: spent.append(logs * each_s))
     for _ in range(3):
         quiet(served, world)
-    assert (world.syncs.times.usual_s(world.system.loop.time()) > 0.1) == slow
+    assert (world.syncs.times.typical_wait_s(world.system.loop.time()) > 0.1) == slow

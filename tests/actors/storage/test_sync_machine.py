@@ -31,9 +31,9 @@ def list_events(machine: SyncMachine) -> Iterator[str]:
     if machine.is_suspended():
         yield "resume"
         return
-    yield from ("request fits", "request_background", "suspend", "drain", "on_journal_left has_spent_links")
-    if machine.to_queue() is not Phase.IDLE:
-        yield "begin_entry fits" if machine.phase is Phase.ENTRY_QUEUED else "begin_segment"
+    yield from ("request fits", "request_background_sync", "suspend", "drain", "on_journal_left has_spent_links")
+    if machine.phase_to_queue() is not Phase.IDLE:
+        yield "begin_entry fits" if machine.phase is Phase.ENTRY_QUEUED else "begin_segment_sync"
     if machine.is_syncing():
         yield from ("on_synced fits has_spent_links has_closed_segments", "on_sync_failed")
     if machine.phase is Phase.ENTRY_RUNS and machine.life is Life.SERVING:

@@ -8,11 +8,11 @@ from tests.log.sync_world import SyncWorld
 
 def test_the_usual_time_ignores_one_stall_the_background_and_old_syncs():
     times = SyncTimes()
-    times.note(20.0, 0, awaited=True)
-    assert times.usual_s(0) == 0
+    times.record_duration(20.0, 0, awaited=True)
+    assert times.typical_wait_s(0) == 0
     for seconds, awaited in [(0.001, True), (1.0, False)] * 2:
-        times.note(seconds, 0, awaited=awaited)
-    assert (times.usual_s(1), times.usual_s(RECENT_S + 1)) == (0.001, 0)
+        times.record_duration(seconds, 0, awaited=awaited)
+    assert (times.typical_wait_s(1), times.typical_wait_s(RECENT_S + 1)) == (0.001, 0)
     assert (times.counts[BOUNDS_S.index(0.001)], times.counts[BOUNDS_S.index(1.0)], times.counts[-1]) == (2, 2, 1)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.lanes.lane import Lane, LaneListener, dial, introduce, socket_path
+from logeion.actors.lanes.lane import Lane, LaneListener, dial, set_process_hello, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.lanes.suspicion import Suspicion
 from logeion.actors.messages import Advanced, AnyMessage, Hello, Watch
@@ -29,7 +29,7 @@ class Leader:
     """Of an epoch that begins where its log ends; ``advance`` moves the watermark."""
 
     def __init__(self, folder: Path, log: Log) -> None:
-        introduce(Hello(actor="partition/offsets-0", kind="partition", node=1, pid=os.getpid(), epoch=EPOCH))
+        set_process_hello(Hello(actor="partition/offsets-0", kind="partition", node=1, pid=os.getpid(), epoch=EPOCH))
         self.log = log
         self.epoch_start = log.end_offset
         self.watches: list[tuple[Lane, int]] = []
@@ -46,7 +46,7 @@ class Leader:
             self.watches.append((lane, request))
 
     def _state(self) -> Advanced:
-        segment, position = self.log.watermark.position()
+        segment, position = self.log.watermark.file_position()
         return Advanced(
             epoch=EPOCH,
             epoch_start=self.epoch_start,
@@ -92,9 +92,9 @@ def test_what_a_former_leader_has_acknowledged_is_waited_for(tmp_path: Path) -> 
         await tail.catch_up()
         assert read == [b"0"]
         with pytest.raises(RequestTimedOutError):
-            await tail.complete(0.05)
+            await tail.read_all_committed(0.05)
         assert read == [b"0"]
-        complete = loop.create_task(tail.complete(5.0))
+        complete = loop.create_task(tail.read_all_committed(5.0))
         while not leader.watches:
             await asyncio.sleep(0.005)
         leader.advance(2)
@@ -126,7 +126,7 @@ def test_the_time_of_reading_does_not_count_against_the_wait_for_a_commit(tmp_pa
         line = Line(System(loop).pacer, loop)
         view = LogView(tmp_path / "offsets-0")
         tail = Tail(lane, epoch=EPOCH, view=view, line=line, on_record=takes_a_minute, suspicion=Suspicion(loop))
-        reach = loop.create_task(tail.reach(3, 30.0))
+        reach = loop.create_task(tail.read_until_offset(3, 30.0))
         while not leader.watches and not reach.done():
             await asyncio.sleep(0.005)
         leader.advance(3)

@@ -73,13 +73,15 @@ class World:
         self.machine = TransactionMachine(self.settings, len(self.log), COORDINATOR_EPOCH)
         self.marks: list[Mark] = []
         # All effects since the last commit.
-        self.effects = [effect for stored in decode_all(self.log).items() for effect in self.machine.load(*stored)]
+        self.effects = [
+            effect for stored in decode_all(self.log).items() for effect in self.machine.load_transaction(*stored)
+        ]
         self.commit()
 
     def commit(self) -> list[Any]:
         """Commit all records. Returns the answers: a code, the missing partitions, or a producer id and epoch."""
         self.log += [records.encode(*effect) for effect in self.effects if isinstance(effect, Write)]
-        effects, self.effects = self.effects + self.machine.committed(len(self.log)), []
+        effects, self.effects = self.effects + self.machine.on_records_committed(len(self.log)), []
         assert decode_all(self.log) == self.machine.transactions
         self.marks += [effect for effect in effects if isinstance(effect, Mark)]
         return [brief(effect.message) for effect in effects if isinstance(effect, Answer)]
@@ -90,11 +92,11 @@ class World:
         return self.commit()
 
     def mark(self) -> list[Any]:
-        self.effects += self.machine.marked(self.marks.pop().transactional_id, 0)
+        self.effects += self.machine.on_markers_committed(self.marks.pop().transactional_id, 0)
         return self.commit()
 
     def at(self, now_ms: int) -> list[Any]:
-        self.effects += self.machine.elapsed(now_ms)
+        self.effects += self.machine.on_timer(now_ms)
         return self.commit()
 
 
@@ -114,7 +116,7 @@ def test_no_answer_and_no_marker_leaves_before_its_record_is_committed() -> None
     for request in (enlist(0, B), enlist(0, B, add=False), end(0)):
         world.effects += world.machine.handle(None, request, 0)
     assert {type(effect) for effect in world.effects} == {Write}
-    world.effects += world.machine.committed(world.machine.made - 1)
+    world.effects += world.machine.on_records_committed(world.machine.made - 1)
     assert [type(effect) for effect in world.effects if not isinstance(effect, Write)] == [Answer, Answer]
     assert world.commit() == [[], [], (ID, 0)]
     assert [mark.transaction.partitions for mark in world.marks] == [{A, B}]
@@ -233,8 +235,8 @@ def test_only_ids_without_a_transaction_expire_and_make_room() -> None:
 def test_a_long_list_comes_in_pages() -> None:
     world, names = World(), [f"{number:04}" for number in range(PAGE)]
     world.ask(*(init(name=name) for name in names))
-    world.effects += world.machine.describe(None, m.ListTransactions())
-    world.effects += world.machine.describe(None, m.ListTransactions(after=names[-1]))
+    world.effects += world.machine.describe_transactions(None, m.ListTransactions())
+    world.effects += world.machine.describe_transactions(None, m.ListTransactions(after=names[-1]))
     pages = [([entry.transactional_id for entry in page.entries], page.more) for page in world.commit()]
     assert pages == [(names, True), (["x"], False)]
 
@@ -251,12 +253,12 @@ def test_a_damaged_record_raises_only_wire_errors(start: int, length: int, noise
 def test_ids_expire_and_transactions_time_out_some_at_a_time_and_the_earliest_first(state: int) -> None:
     machine = TransactionMachine(TransactionsSection(), 0, COORDINATOR_EPOCH)
     for at in reversed(range(2 * EXPIRING)):
-        machine.load(
+        machine.load_transaction(
             str(at), Transaction(producer_id=at, epoch=0, timeout_ms=1, state=state, started_ms=at, updated_ms=at)
         )
     for done in (EXPIRING, 2 * EXPIRING):
         assert machine.has_deadlines(2**50)
-        written = [int(effect.transactional_id) for effect in machine.elapsed(2**50) if isinstance(effect, Write)]
+        written = [int(effect.transactional_id) for effect in machine.on_timer(2**50) if isinstance(effect, Write)]
         assert written == list(range(done - EXPIRING, done))
     assert not machine.has_deadlines(2**50)
 
@@ -265,7 +267,7 @@ YEAR_MS = 365 * 86_400_000
 
 
 def tick(world: World, mono: float, now_ms: int) -> None:
-    world.effects += world.machine.read_clocks(mono, now_ms)
+    world.effects += world.machine.check_clock_jump(mono, now_ms)
     world.at(now_ms)
 
 

@@ -33,27 +33,27 @@ def test_a_clusters_first_id_is_the_same_in_each_release():
 
 
 def test_a_new_producer_replaces_the_id_of_an_earlier_release_once_and_fences_the_old_one():
-    renumbered = states.initialised(OLD, init(SPARE), 0)
-    assert renumbered.granted == (SPARE, 0)
-    again = states.initialised(renumbered, init(SPARE + 1), 0)
-    assert again.granted == (SPARE, 1)
+    renumbered = states.init_producer_epoch(OLD, init(SPARE), 0)
+    assert renumbered.next_id_and_epoch == (SPARE, 0)
+    again = states.init_producer_epoch(renumbered, init(SPARE + 1), 0)
+    assert again.next_id_and_epoch == (SPARE, 1)
     for known in (renumbered, again):
         with pytest.raises(ProducerFencedError):
             states.check_producer(known, init(-1, 7, 3))
         with pytest.raises(ProducerFencedError):
-            states.check_init(known, init(SPARE + 2, 7, 3))
+            states.check_init_producer_id(known, init(SPARE + 2, 7, 3))
         with pytest.raises(InvalidProducerIdMappingError):
             states.check_producer(known, init(-1, 8, 3))
 
 
 def test_a_running_producer_that_misses_its_new_id_may_ask_again():
-    renumbered = states.initialised(OLD, init(SPARE, 7, 3), 0)
-    states.check_init(renumbered, init(SPARE + 1, 7, 3))
-    assert states.initialised(renumbered, init(SPARE + 1, 7, 3), 0).granted == (SPARE, 0)
+    renumbered = states.init_producer_epoch(OLD, init(SPARE, 7, 3), 0)
+    states.check_init_producer_id(renumbered, init(SPARE + 1, 7, 3))
+    assert states.init_producer_epoch(renumbered, init(SPARE + 1, 7, 3), 0).next_id_and_epoch == (SPARE, 0)
 
 
 def test_the_gateway_of_an_earlier_release_changes_no_id():
-    assert states.initialised(OLD, init(1000), 0).granted == (7, 4)
+    assert states.init_producer_epoch(OLD, init(1000), 0).next_id_and_epoch == (7, 4)
 
 
 @pytest.mark.parametrize(
@@ -61,4 +61,4 @@ def test_the_gateway_of_an_earlier_release_changes_no_id():
 )
 def test_only_an_id_below_the_lowest_of_this_release_is_replaced(producer_id, granted):
     known = states.Transaction(producer_id=producer_id, epoch=3, timeout_ms=1)
-    assert states.initialised(known, init(SPARE), 0).granted == granted
+    assert states.init_producer_epoch(known, init(SPARE), 0).next_id_and_epoch == granted

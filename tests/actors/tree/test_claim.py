@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.tree.claim import StartError, claim, unusable
+from logeion.actors.tree.claim import StartError, lock_data_directory, unusable_directory_error
 from tests.harness.tools import require_root
 
 NOBODY = 65534
@@ -33,7 +33,7 @@ def refused_to_nobody(directory: Path) -> str:
             os.setgroups([])
             os.setgid(NOBODY)
             os.setuid(NOBODY)
-            claim(directory, fresh=False)
+            lock_data_directory(directory, fresh=False)
         except StartError as error:
             os.write(writing, f"{error}\n{error.hint}".encode())
         except BaseException as error:
@@ -51,7 +51,7 @@ def test_another_users_data_is_refused_with_both_names(place: Path) -> None:
     """``sudo logeion up`` once, then ``logeion up``."""
     require_root()
     data = place / "data"
-    claim(data, fresh=False).release()
+    lock_data_directory(data, fresh=False).release()
     said = refused_to_nobody(data)
     assert said.startswith(f"{data} belongs to root, but this command runs as nobody\n")
     assert f"sudo chown -R {NOBODY} {data}" in said and "another --data" in said
@@ -86,7 +86,7 @@ def test_a_place_where_nothing_can_be_made_is_named(place: Path) -> None:
     ],
 )
 def test_each_cause_has_its_way_out(number: int, hint: str) -> None:
-    error = unusable(Path("/data"), OSError(number, os.strerror(number), "/data/.lock"))
+    error = unusable_directory_error(Path("/data"), OSError(number, os.strerror(number), "/data/.lock"))
     assert str(error) == f"/data/.lock: {os.strerror(number)}"
     assert any(words in error.hint for words in hint.split("|"))
 
@@ -94,13 +94,13 @@ def test_each_cause_has_its_way_out(number: int, hint: str) -> None:
 def test_a_file_in_the_way_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(StartError, match=r"file.*: Not a directory"):
-        claim(tmp_path / "file" / "data", fresh=False)
+        lock_data_directory(tmp_path / "file" / "data", fresh=False)
 
 
 def test_a_link_that_leads_nowhere_is_named_with_its_target(tmp_path: Path) -> None:
     (tmp_path / "data").symlink_to("nowhere")
     with pytest.raises(StartError, match=r"data is a link to nowhere, which cannot be followed"):
-        claim(tmp_path / "data", fresh=False)
+        lock_data_directory(tmp_path / "data", fresh=False)
 
 
 @pytest.mark.second_tier
@@ -123,9 +123,9 @@ def test_files_that_are_only_read_need_not_be_writable(place: Path) -> None:
 
 
 def test_a_directory_that_is_emptied_counts_as_lost(tmp_path: Path) -> None:
-    held = claim(tmp_path, fresh=False)
-    assert held.lost() is None
+    held = lock_data_directory(tmp_path, fresh=False)
+    assert held.directory_lost_error() is None
     for file in filter(Path.is_file, tmp_path.iterdir()):
         file.unlink()
-    assert "was removed" in str(held.lost())
+    assert "was removed" in str(held.directory_lost_error())
     held.release()

@@ -12,10 +12,10 @@ HUNG_S = 2.0
 def watched(look: Callable[[float], Look], seconds: float = 60.0) -> tuple[float, str] | None:
     """A process that was asked at 0 and never answers: when it is killed, and why."""
     hang_detector = HangDetector(HUNG_S, 0.0)
-    hang_detector.asked(0.0)
+    hang_detector.on_ping_sent(0.0)
     while hang_detector.due < seconds:
         now = hang_detector.due
-        cause = hang_detector.looked(now, look(now))
+        cause = hang_detector.check_for_hang(now, look(now))
         if cause:
             return now, cause
     return None
@@ -66,22 +66,22 @@ def test_a_little_cpu_now_and_then_is_a_sign_that_it_comes_to_its_turn() -> None
 
 def test_who_answers_is_asked_again_after_a_while() -> None:
     hang_detector = HangDetector(HUNG_S, 7.0)
-    assert hang_detector.due == 7.0 and not hang_detector.owed
-    hang_detector.asked(7.0)
-    assert hang_detector.owed
-    hang_detector.answered(7.1)
-    assert not hang_detector.owed
+    assert hang_detector.due == 7.0 and not hang_detector.is_ping_pending
+    hang_detector.on_ping_sent(7.0)
+    assert hang_detector.is_ping_pending
+    hang_detector.on_ping_response(7.1)
+    assert not hang_detector.is_ping_pending
     assert hang_detector.due == 7.1 + PING_S
 
 
 def test_time_in_which_we_did_not_run_ourselves_does_not_count() -> None:
     hang_detector = HangDetector(HUNG_S, 0.0)
-    hang_detector.asked(0.0)
-    assert not hang_detector.looked(600.0, Look("TT", 1))
-    assert not hang_detector.looked(hang_detector.due, Look("TT", 1))
+    hang_detector.on_ping_sent(0.0)
+    assert not hang_detector.check_for_hang(600.0, Look("TT", 1))
+    assert not hang_detector.check_for_hang(hang_detector.due, Look("TT", 1))
     while hang_detector.due < 600.0 + HUNG_S:
-        assert not hang_detector.looked(hang_detector.due, Look("TT", 1))
-    assert hang_detector.looked(hang_detector.due, Look("TT", 1))
+        assert not hang_detector.check_for_hang(hang_detector.due, Look("TT", 1))
+    assert hang_detector.check_for_hang(hang_detector.due, Look("TT", 1))
 
 
 def left(look: Callable[[float], Look]) -> tuple[float, str]:
@@ -89,7 +89,7 @@ def left(look: Callable[[float], Look]) -> tuple[float, str]:
     farewell, now = Farewell(3.0, 0.0), 0.0
     while True:
         now += 0.5
-        cause = farewell.looked(now, look(now))
+        cause = farewell.check_for_hang(now, look(now))
         if cause:
             return now, cause
 

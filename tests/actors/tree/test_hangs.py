@@ -15,10 +15,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
+from logeion.actors.lanes.lane import Lane, LaneListener, set_process_hello, socket_path
 from logeion.actors.messages import AnyMessage, Hello, Ping, Pong
 from logeion.actors.runtime.process.supervisor_lane import LIFE, Life
-from logeion.actors.tree.hangs import Hangs, Line, NodeLine, look
+from logeion.actors.tree.hangs import Hangs, Line, NodeLine, read_process_state
 from logeion.actors.tree.supervisor import Supervisor
 
 
@@ -27,8 +27,8 @@ def heard(line: Line, poll: select.poll, turn: Life | None = None) -> bool | Non
     deadline = time.monotonic() + 60
     while True:
         if turn is not None:
-            turn.answer()
-        if poll.poll(2) and (answered := line.answered()) is not False:
+            turn.echo_probes()
+        if poll.poll(2) and (answered := line.read_pong()) is not False:
             return answered
         assert time.monotonic() < deadline
 
@@ -36,20 +36,20 @@ def heard(line: Line, poll: select.poll, turn: Life | None = None) -> bool | Non
 def test_the_supervisor_answers_whoever_asks_last(tmp_path: Path) -> None:
     poll = select.poll()
     line = Line(socket_path(tmp_path, LIFE), poll)
-    assert not line.ask(), "nobody is there yet"
+    assert not line.send_ping(), "nobody is there yet"
     assert line.descriptor == -1
     life = Life(tmp_path)
     for _ in range(3):
-        assert line.ask()
+        assert line.send_ping()
         assert heard(line, poll, life)
     assert line.pid == os.getpid()
     line.close()
     other = Line(socket_path(tmp_path, LIFE), poll)
-    assert other.ask()
+    assert other.send_ping()
     assert heard(other, poll, life)
     assert len(life.descriptors) == 2
     other.close()
-    life.answer()
+    life.echo_probes()
     assert len(life.descriptors) == 1, "who has left is forgotten"
 
 
@@ -60,7 +60,7 @@ def test_node_is_asked_over_a_lane_and_its_end_is_seen(tmp_path: Path) -> None:
 
     async def node() -> None:
         loop = asyncio.get_running_loop()
-        introduce(Hello(actor="node/1", kind="node", node=1, pid=os.getpid()))
+        set_process_hello(Hello(actor="node/1", kind="node", node=1, pid=os.getpid()))
         lanes: list[Lane] = []
 
         def on_lane(lane: Lane) -> None:
@@ -75,7 +75,7 @@ def test_node_is_asked_over_a_lane_and_its_end_is_seen(tmp_path: Path) -> None:
 
         def ask() -> None:
             for _ in range(3):
-                assert line.ask()
+                assert line.send_ping()
                 told.append(heard(line, poll))
             loop.call_soon_threadsafe(lanes[0].close)
             told.append(heard(line, poll))
@@ -89,7 +89,7 @@ def test_node_is_asked_over_a_lane_and_its_end_is_seen(tmp_path: Path) -> None:
     asyncio.run(node())
     assert told == [True, True, True, None]
     assert line.descriptor == -1
-    assert not line.ask(), "nobody listens any more"
+    assert not line.send_ping(), "nobody listens any more"
 
 
 def test_the_kernel_tells_who_is_stopped_who_sleeps_and_who_computes() -> None:
@@ -99,19 +99,19 @@ def test_the_kernel_tells_who_is_stopped_who_sleeps_and_who_computes() -> None:
         assert process.stdin is not None
         try:
             deadline = time.monotonic() + 60
-            while set(look(process.pid).states) != {"S"}:
+            while set(read_process_state(process.pid).states) != {"S"}:
                 assert time.monotonic() < deadline
             process.stdin.write(b"\n")
             process.stdin.flush()
-            before = look(process.pid).ticks
-            while look(process.pid).ticks == before:
+            before = read_process_state(process.pid).ticks
+            while read_process_state(process.pid).ticks == before:
                 assert time.monotonic() < deadline
             process.send_signal(signal.SIGSTOP)
-            while set(look(process.pid).states) != {"T"}:
+            while set(read_process_state(process.pid).states) != {"T"}:
                 assert time.monotonic() < deadline
         finally:
             process.kill()
-    assert look(process.pid) == ("", 0)
+    assert read_process_state(process.pid) == ("", 0)
 
 
 @pytest.mark.parametrize("hung_s", [0.0, 2.0])
@@ -119,14 +119,14 @@ def test_who_is_not_there_is_not_killed(tmp_path: Path, hung_s: float) -> None:
     hangs = Hangs(tmp_path, os.getpid(), hung_s, select.poll(), 0.0)
     now = 0.0
     while now < 60.0:
-        now += min(hangs.wait_ms(now), 10_000) / 1000
-        assert not hangs.turn(set(), now)
+        now += min(hangs.ms_until_next_check(now), 10_000) / 1000
+        assert not hangs.check_processes(set(), now)
     hangs.close()
 
 
 def test_the_kill_of_a_process_that_does_not_end_logs_its_reason(caplog: pytest.LogCaptureFixture) -> None:
     farewell = Mock(**{"looked.return_value": "it sleeps"})
     child = Mock(pid=os.getpid())
-    Supervisor._hurry(Mock(_farewells={"gateway/1": farewell}, _children={"gateway/1": child}))
+    Supervisor._kill_stuck_children(Mock(_farewells={"gateway/1": farewell}, _children={"gateway/1": child}))
     child.signal.assert_called_once_with(signal.SIGKILL)
     assert caplog.messages == ["actor does not end and is killed actor=gateway/1 cause=it sleeps"]

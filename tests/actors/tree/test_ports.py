@@ -27,17 +27,17 @@ def give_back(ports: Ports, numbers: list[int]) -> None:
 
 def between_free_ports(ports: Ports, count: int) -> list[int]:
     """A row with one free port below it and two above. Those beside any row may be another test's."""
-    row = ports.row([ADDRESS], 0, count + 3, set(), "--port")
+    row = ports.reserve_consecutive_ports([ADDRESS], 0, count + 3, set(), "--port")
     give_back(ports, [row[0], *row[-2:]])
     return row[1:-2]
 
 
 def test_a_row_is_free_and_has_none_of_the_others() -> None:
     ports = Ports()
-    row = ports.row([ADDRESS, "::1"], 0, 5, set(), "--port")
+    row = ports.reserve_consecutive_ports([ADDRESS, "::1"], 0, 5, set(), "--port")
     assert row == list(range(row[0], row[0] + 5))
     for _ in range(20):
-        other = ports.row([ADDRESS], 0, 2, set(row), "--admin-port")
+        other = ports.reserve_consecutive_ports([ADDRESS], 0, 2, set(row), "--admin-port")
         assert not set(other) & set(row)
     with socket.socket() as sock:
         sock.bind((ADDRESS, row[0]))
@@ -49,7 +49,7 @@ def test_what_one_command_has_chosen_another_does_not(monkeypatch: pytest.Monkey
     # The second looks exactly there, and a port is listened on by nobody yet.
     spots = iter([*taken, taken[0] - 1, taken[2] + 1])
     monkeypatch.setattr(random, "randrange", lambda *_: next(spots))
-    assert second.one(ADDRESS, "--port") in (taken[0] - 1, taken[2] + 1)
+    assert second.reserve_any_port(ADDRESS, "--port") in (taken[0] - 1, taken[2] + 1)
 
 
 def test_a_row_that_meets_anothers_port_gives_back_what_it_took(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -57,34 +57,34 @@ def test_a_row_that_meets_anothers_port_gives_back_what_it_took(monkeypatch: pyt
     (taken,) = between_free_ports(first, 1)
     spots = iter([taken - 1, taken + 1, taken - 1])
     monkeypatch.setattr(random, "randrange", lambda *_: next(spots))
-    assert second.row([ADDRESS], 0, 2, set(), "--port") == [taken + 1, taken + 2]
-    assert third.one(ADDRESS, "--port") == taken - 1
+    assert second.reserve_consecutive_ports([ADDRESS], 0, 2, set(), "--port") == [taken + 1, taken + 2]
+    assert third.reserve_any_port(ADDRESS, "--port") == taken - 1
 
 
 @pytest.mark.anyio
 async def test_a_further_gateway_waits_for_the_port_that_the_first_one_takes(tmp_path: Path) -> None:
     file = PortFile(tmp_path / "kafka-port", shared=True)
-    asyncio.get_running_loop().call_soon(file.keep, 4711)
-    assert await file.settle(["127.0.0.1"], 0, first=False) == 4711
+    asyncio.get_running_loop().call_soon(file.save_port, 4711)
+    assert await file.choose_port(["127.0.0.1"], 0, first=False) == 4711
 
 
 @pytest.mark.parametrize("first_ephemeral", [1, 1_024, 2_000, 5_000, 32_768])
 def test_no_port_of_root_is_chosen_however_many_outgoing_connections_may_have(
     monkeypatch: pytest.MonkeyPatch, first_ephemeral: int
 ) -> None:
-    monkeypatch.setattr(module, "first_outgoing_port", lambda: first_ephemeral)
+    monkeypatch.setattr(module, "first_ephemeral_port", lambda: first_ephemeral)
     ports = Ports()
-    assert min(ports.one(ADDRESS, "--port") for _ in range(50)) >= 1_024
+    assert min(ports.reserve_any_port(ADDRESS, "--port") for _ in range(50)) >= 1_024
     # Later tests of this process use ``select``, which takes no descriptor above 1023.
     give_back(ports, list(ports._marks))
 
 
 def test_a_port_asked_for_by_number_is_taken_whoever_marked_it() -> None:
     first, second = Ports(), Ports()
-    (taken,) = first.row([ADDRESS], 0, 1, set(), "--port")
-    assert second.row([ADDRESS], taken, 1, set(), "--port") == [taken]
+    (taken,) = first.reserve_consecutive_ports([ADDRESS], 0, 1, set(), "--port")
+    assert second.reserve_consecutive_ports([ADDRESS], taken, 1, set(), "--port") == [taken]
     with pytest.raises(ConfigError, match="choose another --admin-port"):
-        second.row([ADDRESS], taken, 1, {taken}, "--admin-port")
+        second.reserve_consecutive_ports([ADDRESS], taken, 1, {taken}, "--admin-port")
 
 
 def test_a_port_somebody_listens_on_is_refused_by_its_address() -> None:
@@ -92,7 +92,7 @@ def test_a_port_somebody_listens_on_is_refused_by_its_address() -> None:
         port = server.getsockname()[1]
         for setting in ("--port", "--admin-port", "cluster.port"):
             with pytest.raises(ConfigError, match=f"{ADDRESS}:{port}.* choose another {setting}"):
-                Ports().row([ADDRESS], port, 1, set(), setting)
+                Ports().reserve_consecutive_ports([ADDRESS], port, 1, set(), setting)
 
 
 def test_a_mark_ends_with_its_process_however_it_ends(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -109,7 +109,7 @@ def test_a_mark_ends_with_its_process_however_it_ends(monkeypatch: pytest.Monkey
         monkeypatch.setattr(random, "randrange", lambda *_: next(spots))
         monkeypatch.setattr(module, "PORT_TRIES", 1)
         with pytest.raises(ConfigError, match="found no port"):
-            Ports().one(ADDRESS, "--port")
+            Ports().reserve_any_port(ADDRESS, "--port")
         holder.kill()
         holder.wait()
-        assert Ports().one(ADDRESS, "--port") == taken
+        assert Ports().reserve_any_port(ADDRESS, "--port") == taken

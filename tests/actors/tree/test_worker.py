@@ -26,7 +26,7 @@ from tests.actors.specs import follower_spec
 class Alive(System):
     """The system of a process that must not end."""
 
-    def entitle(self, title: str) -> None:
+    def set_process_title(self, title: str) -> None:
         pass
 
     def exit(self, status: int) -> NoReturn:
@@ -66,7 +66,7 @@ async def test_a_new_node_hears_which_incarnations_were_used(tmp_path: Path, mon
         worker.dispatch(None, 0, StopActor(actor=start(worker, incarnation), incarnation=incarnation, force=True))
     assert not worker.residents
     worker.node_lane = NodeLane()  # type: ignore[assignment]
-    worker.on_node_lane()
+    worker.on_node_lane_opened()
     assert NodeLane.said == [ActorsListed(actors=[], highest=7)]
 
 
@@ -81,7 +81,7 @@ async def test_a_long_recovery_ends_no_worker_and_keeps_none_from_its_end(
 
         async def start(self) -> None:
             begun.set()
-            await self.loop.run_in_executor(self.system.threads(1, "recovery"), may_end.wait, 10)
+            await self.loop.run_in_executor(self.system.create_executor(1, "recovery"), may_end.wait, 10)
 
     monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Recovering)
     monkeypatch.setattr(module, "HUNG_S", 0.0)
@@ -149,7 +149,7 @@ async def test_only_the_incarnation_that_node_names_moves(tmp_path, monkeypatch)
         async def start(self):
             serving.set()
 
-        def move(self):
+        def move_to_other_worker(self):
             moved.put_nowait(self.spec.incarnation)
 
     monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Leader)

@@ -29,7 +29,7 @@ class Api:
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.kubeconfig, self.authority = folder, folder / "kubeconfig", Authority(folder)
-        admin = self.authority.issue("admin", subject="CN=admin,O=system:masters")
+        admin = self.authority.issue_certificate("admin", subject="CN=admin,O=system:masters")
         parts = {
             "cluster": {"server": SERVER, "certificate-authority": self.authority.cert_file},
             "user": {"client-certificate": admin.cert_file, "client-key": admin.key_file},
@@ -76,8 +76,8 @@ class Api:
 def control_plane(folder: Path) -> Iterator[Api]:
     assert HOME.exists(), "the control plane runs only in the sandbox; try: make containers"
     api = Api(folder)
-    certificate, key = api.authority.issue("server", hosts=LOOPBACK)
-    for_kubelet = api.authority.issue("api-server", subject="CN=api-server,O=system:masters")
+    certificate, key = api.authority.issue_certificate("server", hosts=LOOPBACK)
+    for_kubelet = api.authority.issue_certificate("api-server", subject="CN=api-server,O=system:masters")
     with contextlib.ExitStack() as stack, api.http:
 
         def start(program: str, flags: str) -> None:

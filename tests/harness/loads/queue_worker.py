@@ -42,8 +42,8 @@ def observe(history: History, proc: int) -> None:
     """Write each request and answer down before the client acts on it. Only these tell when a lock began."""
 
     class Observed(WorkerMachine):
-        def requests(self, now: float) -> list[Flight]:
-            flights = super().requests(now)
+        def build_due_requests(self, now: float) -> list[Flight]:
+            flights = super().build_due_requests(now)
             for flight in flights:
                 if flight.request.share_session_epoch == apis.CLOSE_SHARE_SESSION:
                     history.write("disconnect", "ok", proc, now, None, node=flight.node)
@@ -51,12 +51,12 @@ def observe(history: History, proc: int) -> None:
                     history.write("acknowledging", "info", proc, now, _acknowledgements(flight))
             return flights
 
-        def take_in_burst(self, now: float) -> Lock | None:
-            if (lock := super().take_in_burst(now)) is not None:
+        def take_job_in_burst(self, now: float) -> Lock | None:
+            if (lock := super().take_job_in_burst(now)) is not None:
                 history.write("taken_in_burst", "ok", proc, now, None)
             return lock
 
-        def answered(self, flight: Flight, answer: Any, now: float) -> None:
+        def on_response(self, flight: Flight, answer: Any, now: float) -> None:
             for result in (result for topic in answer.responses for result in topic.partitions):
                 code = getattr(result, "acknowledge_error_code", result.error_code)
                 outcome = {0: "ok", errors.InvalidRecordStateError.code: "fail"}.get(code, "info")
@@ -69,11 +69,11 @@ def observe(history: History, proc: int) -> None:
                 ]
                 if acquired:
                     history.write("acquired", "ok", proc, flight.sent_at, acquired, node=flight.node)
-            super().answered(flight, answer, now)
+            super().on_response(flight, answer, now)
 
-        def failed(self, flight: Flight, error: errors.LogeionError, now: float) -> None:
+        def on_request_failed(self, flight: Flight, error: errors.LogeionError, now: float) -> None:
             history.write("disconnect", "ok", proc, time.monotonic(), None, node=flight.node)
-            super().failed(flight, error, now)
+            super().on_request_failed(flight, error, now)
 
     worker.WorkerMachine = Observed  # type: ignore[misc]
 

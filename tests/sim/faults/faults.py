@@ -197,7 +197,7 @@ class Faults:
         process = self.leader()
         if process is not None:
             self.world.note(f"{process.name} moves")
-            process.run(process.shell.move)
+            process.run(process.shell.move_to_other_worker)
 
     def kill_actor(self) -> None:
         self._kill(self.actor())

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from logeion.actors import messages as m
 from logeion.actors.controller.actor import FOUNDING_S
 from logeion.actors.controller.raft.roles import Leader
-from logeion.actors.controller.storage import DIRECTORY, doubt_vote
+from logeion.actors.controller.storage import DIRECTORY, mark_vote_untrusted
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.wire import errors
@@ -190,7 +190,7 @@ class VoterFaults:
         self.world.quorum.disk_lost(host.number, votes=False)
         directory, files = Path(DATA) / DIRECTORY, ProcessFiles(host.disk)
         try:
-            doubt_vote(directory, files)
+            mark_vote_untrusted(directory, files)
             Log.open(directory, LogConfig(), files=files, now_ms=host.now_ms(), create=False, accept_cut=True).close()
         except errors.StorageError as error:
             self.world.note(f"host {host.number}: {error}")

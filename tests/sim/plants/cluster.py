@@ -54,14 +54,14 @@ from tests.sim import raft_world
 
 def ack_early(patch: pytest.MonkeyPatch) -> None:
     """acks=all is answered as soon as the leader itself has the batch."""
-    honest = Machine.written
+    honest = Machine.on_written
 
     def written(self: Machine, batches: Sequence[Mail], *rest: Any) -> list[Effect]:
         for item in batches:
             item.acks = ACKS_LEADER if item.acks == ACKS_ALL else item.acks
         return honest(self, batches, *rest)
 
-    patch.setattr(Machine, "written", written)
+    patch.setattr(Machine, "on_written", written)
 
 
 def watermark_unsynced(patch: pytest.MonkeyPatch) -> None:
@@ -71,7 +71,7 @@ def watermark_unsynced(patch: pytest.MonkeyPatch) -> None:
 
 def same_epoch(patch: pytest.MonkeyPatch) -> None:
     """A leader that died is started again in the epoch that it had."""
-    honest = Starts.want
+    honest = Starts.queue_start
 
     def want(self: Starts, key: tuple[str, int]) -> None:
         local, state = self._state.locals[key], self._state.image.partition(*key)
@@ -79,23 +79,23 @@ def same_epoch(patch: pytest.MonkeyPatch) -> None:
             local.unused_epoch = state.leader_epoch
         honest(self, key)
 
-    patch.setattr(Starts, "want", want)
+    patch.setattr(Starts, "queue_start", want)
 
 
 def stale_reply(patch: pytest.MonkeyPatch) -> None:
     """The answer to a fetch is taken whoever gives it: neither the dial nor the leader epoch is looked at."""
-    honest = ReplicaMachine.answered
+    honest = ReplicaMachine.on_fetch_response
 
     def answered(self: ReplicaMachine, dial: int, answer: m.LogFetched, size: int, now: float) -> list[Any]:
         answer = msgspec.structs.replace(answer, epoch=self.slice.leader_epoch)
         return honest(self, self.dial, answer, size, now)
 
-    patch.setattr(ReplicaMachine, "answered", answered)
+    patch.setattr(ReplicaMachine, "on_fetch_response", answered)
 
 
 def stale_incarnation(patch: pytest.MonkeyPatch) -> None:
     """What an earlier start of a replica has acknowledged counts for the later one."""
-    honest = Machine.fetched
+    honest = Machine.on_follower_fetch
 
     def fetched(self: Machine, lane: Any, fetch: m.FetchLog, now: float) -> list[Effect]:
         follower = self.progress.followers.get(fetch.node)
@@ -106,25 +106,25 @@ def stale_incarnation(patch: pytest.MonkeyPatch) -> None:
             follower.incarnation, follower.broker_epoch = fetch.incarnation, fetch.broker_epoch
         effects = honest(self, lane, fetch, now)
         if follower is not None and before > follower.end:
-            follower.progress(before, self.offsets.end, now)
+            follower.update_durable_end(before, self.offsets.end, now)
             if follower.node not in self.progress.isr.maximal:
-                self.progress.review_isr(effects, now)
-            self._acknowledge(effects, now)
+                self.progress.propose_isr_if_needed(effects, now)
+            self._commit_and_acknowledge(effects, now)
         return effects
 
-    patch.setattr(Machine, "fetched", fetched)
+    patch.setattr(Machine, "on_follower_fetch", fetched)
 
 
 def expand_early(patch: pytest.MonkeyPatch) -> None:
     """Whoever has reached the watermark and keeps up joins the ISR, though a new leader's watermark is an old one."""
-    honest = FollowerTracker.review_isr
+    honest = FollowerTracker.propose_isr_if_needed
 
     def review(self: FollowerTracker, effects: list[Effect], now: float) -> None:
         start, self._offsets.epoch_start = self._offsets.epoch_start, 0
         honest(self, effects, now)
         self._offsets.epoch_start = start
 
-    patch.setattr(FollowerTracker, "review_isr", review)
+    patch.setattr(FollowerTracker, "propose_isr_if_needed", review)
 
 
 def shrink_alone(patch: pytest.MonkeyPatch) -> None:
@@ -142,7 +142,7 @@ def shrink_alone(patch: pytest.MonkeyPatch) -> None:
 
 def duplicate_early(patch: pytest.MonkeyPatch) -> None:
     """A batch that is there already is answered on sight."""
-    honest = Machine.written
+    honest = Machine.on_written
 
     def written(self: Machine, batches: Sequence[Mail], results: Sequence[Any], end: int, now: float) -> list[Effect]:
         kept, left, early = [], [], []
@@ -155,7 +155,7 @@ def duplicate_early(patch: pytest.MonkeyPatch) -> None:
                 left.append(result)
         return early + honest(self, kept, left, end, now)
 
-    patch.setattr(Machine, "written", written)
+    patch.setattr(Machine, "on_written", written)
 
 
 # The follower
@@ -190,7 +190,11 @@ def watermark_first(patch: pytest.MonkeyPatch) -> None:
 def suffix_kept(patch: pytest.MonkeyPatch) -> None:
     """A follower does not cut what it knows to be committed: it waits until the leader's log is as long as its own, and
     goes on as if both agreed."""
-    cut, fetch, out_of_range = ReplicaMachine._truncate_diverged, ReplicaMachine._fetch, ReplicaMachine._out_of_range
+    cut, fetch, out_of_range = (
+        ReplicaMachine._truncate_diverged,
+        ReplicaMachine._fetch,
+        ReplicaMachine._on_offset_out_of_range,
+    )
 
     def diverged(self: ReplicaMachine, effects: list[Any], answer: m.LogFetched) -> None:
         found: list[Any] = []
@@ -213,7 +217,7 @@ def suffix_kept(patch: pytest.MonkeyPatch) -> None:
             out_of_range(self, effects, answer, now)
 
     patch.setattr(ReplicaMachine, "_truncate_diverged", diverged)
-    patch.setattr(ReplicaMachine, "_out_of_range", waiting)
+    patch.setattr(ReplicaMachine, "_on_offset_out_of_range", waiting)
     patch.setattr(ReplicaMachine, "_fetch", trusting)
 
 
@@ -224,7 +228,7 @@ def suffix_unseen(patch: pytest.MonkeyPatch) -> None:
 
 def watermark_forgotten(patch: pytest.MonkeyPatch) -> None:
     """A start does not look at the watermark that was written down."""
-    patch.setattr(Recovery, "_state", lambda self: None)
+    patch.setattr(Recovery, "_read_partition_state", lambda self: None)
 
 
 def empties_log(patch: pytest.MonkeyPatch) -> None:
@@ -244,7 +248,7 @@ def empties_log(patch: pytest.MonkeyPatch) -> None:
 
 def lower_partition_epoch(patch: pytest.MonkeyPatch) -> None:
     """A proposal that was made of an older state of the partition is taken."""
-    honest = isr.alter
+    honest = isr.alter_isr
 
     def alter(image: MetadataImage, request: m.AlterPartition) -> PartitionChanged | None:
         state = image.partition(request.topic_id, request.partition)
@@ -252,46 +256,46 @@ def lower_partition_epoch(patch: pytest.MonkeyPatch) -> None:
             request = msgspec.structs.replace(request, partition_epoch=state.partition_epoch)
         return honest(image, request)
 
-    patch.setattr(isr, "alter", alter)
+    patch.setattr(isr, "alter_isr", alter)
 
 
 def elect_anybody(patch: pytest.MonkeyPatch) -> None:
     """If nobody of ISR and ELR lives, anybody will do."""
     unclean_unasked(patch)
-    honest = elections._elect
+    honest = elections._elect_leader
 
     def elect(*given: Any) -> tuple[int, str]:
         leader, kind = honest(*given)
         return leader, "eligible" if kind == "unclean" else kind
 
-    patch.setattr(elections, "_elect", elect)
+    patch.setattr(elections, "_elect_leader", elect)
 
 
 def unclean_unasked(patch: pytest.MonkeyPatch) -> None:
     """Unclean elections are held whatever the topic's configuration says."""
-    patch.setattr(elections, "_last_resort", lambda replicas, *_, ordered: replicas)
+    patch.setattr(elections, "_unclean_candidates", lambda replicas, *_, ordered: replicas)
 
 
 def eligible_passed_over(patch: pytest.MonkeyPatch) -> None:
     """Where an unclean election may be, it is held as soon as the ISR is empty, be there an ELR or not."""
-    honest = elections._elect
+    honest = elections._elect_leader
 
     def elect(image: MetadataImage, leader: int, *rest: Any) -> tuple[int, str]:
         isr, elr, barred, _preferred, last_resort = rest
-        others = [node for node in last_resort if node not in (*elr, *barred) and image.eligible(node)]
+        others = [node for node in last_resort if node not in (*elr, *barred) and image.is_eligible(node)]
         return (others[0], "unclean") if others and not isr else honest(image, leader, *rest)
 
-    patch.setattr(elections, "_elect", elect)
+    patch.setattr(elections, "_elect_leader", elect)
 
 
 def logs_not_compared(patch: pytest.MonkeyPatch) -> None:
     """The first member of the ELR that returns leads, although its node has started again."""
-    patch.setattr(elections, "_candidates", lambda image, rules, elr, *_: elr)
+    patch.setattr(elections, "_elr_candidates", lambda image, rules, elr, *_: elr)
 
 
 def act_uncommitted(patch: pytest.MonkeyPatch) -> None:
     """The controller answers what it has decided before a majority has it."""
-    honest = member.Member._settle
+    honest = member.Member._answer_or_relay_pending
 
     def settle(self: member.Member, now: float, acts: member.Acts) -> None:
         while self._machine is not None and self._pending:
@@ -299,7 +303,7 @@ def act_uncommitted(patch: pytest.MonkeyPatch) -> None:
             acts.answers.append(MemberAnswer(pending.ticket, pending.answer))
         honest(self, now, acts)
 
-    patch.setattr(member.Member, "_settle", settle)
+    patch.setattr(member.Member, "_answer_or_relay_pending", settle)
 
 
 # The quorum
@@ -327,7 +331,7 @@ def commit_by_count(patch: pytest.MonkeyPatch) -> None:
         ends = [log.end if peer == voter.me else leader.progress[peer].match for peer in log.voters]
         return sorted(ends, reverse=True)[len(ends) // 2]
 
-    patch.setattr(raft_leader, "committable", by_count)
+    patch.setattr(raft_leader, "committable_offset", by_count)
     # One entry a message, so that there is a moment at which only the earlier term's has a majority.
     patch.setattr(raft_world, "SETTINGS", RaftSettings(append_bytes_max=1))
 
@@ -346,8 +350,8 @@ def truncate_committed(patch: pytest.MonkeyPatch) -> None:
         if entries:
             out.writes.append(AppendLog(entries))
 
-    patch.setattr(raft_follower, "take", trusting)
-    patch.setattr(raft_follower, "cut", cut)
+    patch.setattr(raft_follower, "append_missing_entries", trusting)
+    patch.setattr(raft_follower, "truncate_log", cut)
 
 
 def snapshot_drops_tail(patch: pytest.MonkeyPatch) -> None:
@@ -357,7 +361,7 @@ def snapshot_drops_tail(patch: pytest.MonkeyPatch) -> None:
         self.__init__(snapshot)  # type: ignore[misc]
         return False
 
-    patch.setattr(RaftLog, "install", careless)
+    patch.setattr(RaftLog, "install_snapshot", careless)
 
 
 # The log
@@ -409,7 +413,7 @@ def indexes_not_synced(patch: pytest.MonkeyPatch) -> None:
 
 def torn_kept(patch: pytest.MonkeyPatch) -> None:
     """Recovery goes on after a batch that was cut short by a crash, instead of before it."""
-    patch.setattr(Recovery, "_cut", lambda self, segment, walk: None)
+    patch.setattr(Recovery, "_truncate_torn_tail", lambda self, segment, walk: None)
 
 
 # The journal
@@ -417,7 +421,7 @@ def torn_kept(patch: pytest.MonkeyPatch) -> None:
 
 def journal_not_applied(patch: pytest.MonkeyPatch) -> None:
     """A start takes no notice of the journal's entries."""
-    patch.setattr(redo.Journals, "entries", lambda self, store, link: [])
+    patch.setattr(redo.Journals, "read_entries", lambda self, store, link: [])
 
 
 def journal_not_synced(patch: pytest.MonkeyPatch) -> None:
@@ -443,16 +447,16 @@ def journal_failure_ignored(patch: pytest.MonkeyPatch) -> None:
 
 def link_removed_early(patch: pytest.MonkeyPatch) -> None:
     """A link goes when its journal is full, before the segment is synced. The kernel writes the directory."""
-    honest = JournalLinks.switch
+    honest = JournalLinks.switch_to_next_journal
 
     def switch(self: JournalLinks) -> bool:
         switched = honest(self)
-        self.remove_spent(1 << 62)
+        self.remove_retired_links(1 << 62)
         self._store.files.device.changes += 1
         self._store.files.device.sync_names(self._store.directory)
         return switched
 
-    patch.setattr(JournalLinks, "switch", switch)
+    patch.setattr(JournalLinks, "switch_to_next_journal", switch)
 
 
 def link_not_synced(patch: pytest.MonkeyPatch) -> None:
@@ -469,7 +473,7 @@ def link_not_synced(patch: pytest.MonkeyPatch) -> None:
 
 def entries_outlive_a_cut(patch: pytest.MonkeyPatch) -> None:
     """A truncation leaves the entries of the removed records in force."""
-    patch.setattr(JournalLinks, "void", JournalLinks.leave)
+    patch.setattr(JournalLinks, "apply_and_remove_links", JournalLinks.leave_journal)
 
 
 # Gateways
@@ -477,7 +481,7 @@ def entries_outlive_a_cut(patch: pytest.MonkeyPatch) -> None:
 
 def older_snapshot(patch: pytest.MonkeyPatch) -> None:
     """A Controller that has just started tells a gateway what it knows, and the gateway takes it for all there is."""
-    honest_subscribe, honest_heard = Subscribers.subscribe, MetadataLane._heard
+    honest_subscribe, honest_heard = Subscribers.subscribe, MetadataLane._receive_commit
 
     def subscribe(self: Subscribers, lane: Any, request: int, from_offset: int, packed: bool = False) -> bool:
         early = lane.peer is not None and lane.peer.kind == "gateway" and from_offset > self._end
@@ -486,23 +490,23 @@ def older_snapshot(patch: pytest.MonkeyPatch) -> None:
     def heard(self: MetadataLane, message: m.Committed) -> None:
         with pytest.MonkeyPatch.context() as trusting:
             if self._packed:  # a gateway asks for that, and Node does not
-                trusting.setattr(MetadataImage, "goes_back", lambda *_: False)
+                trusting.setattr(MetadataImage, "is_stale_snapshot", lambda *_: False)
             honest_heard(self, message)
 
     patch.setattr(Subscribers, "subscribe", subscribe)
-    patch.setattr(MetadataLane, "_heard", heard)
+    patch.setattr(MetadataLane, "_receive_commit", heard)
 
 
 def success_without_answer(patch: pytest.MonkeyPatch) -> None:
     """A produce whose lane closes before the answer counts as done."""
-    honest = Link.on_append
+    honest = Link.on_append_response
 
     def on_append(self: Link, held: Any, lane: Any, reply: Any) -> None:
-        if isinstance(reply, LaneClosed) and (state := self.source.state) and self.held_batches.answered(held):
-            held.work.replied(m.Appended(base_offset=state.end, log_start=state.log_start))
+        if isinstance(reply, LaneClosed) and (state := self.source.state) and self.held_batches.on_response(held):
+            held.work.on_append_response(m.Appended(base_offset=state.end, log_start=state.log_start))
         honest(self, held, lane, reply)
 
-    patch.setattr(Link, "on_append", on_append)
+    patch.setattr(Link, "on_append_response", on_append)
 
 
 def read_to_the_end(patch: pytest.MonkeyPatch) -> None:
@@ -526,7 +530,7 @@ def never_confirmed(patch: pytest.MonkeyPatch) -> None:
 
 def not_looked(patch: pytest.MonkeyPatch) -> None:
     """A gateway takes what it has heard of a log for all that there is."""
-    patch.setattr(FetchSource, "look", lambda self: self.state is not None)
+    patch.setattr(FetchSource, "refresh_from_state_file", lambda self: self.state is not None)
 
 
 def tail_to_its_end(patch: pytest.MonkeyPatch) -> None:
@@ -541,19 +545,19 @@ def tail_to_its_end(patch: pytest.MonkeyPatch) -> None:
 
 def duplicate_in_tail(patch: pytest.MonkeyPatch) -> None:
     """A gateway keeps its own copy of a batch that the log had already, perhaps from an earlier leader."""
-    honest = Link.on_append
+    honest = Link.on_append_response
 
     def on_append(self: Link, held: Any, lane: Any, reply: Any) -> None:
         if isinstance(reply, m.Appended):
             reply = msgspec.structs.replace(reply, differs=False)
         honest(self, held, lane, reply)
 
-    patch.setattr(Link, "on_append", on_append)
+    patch.setattr(Link, "on_append_response", on_append)
 
 
 def never_rung(patch: pytest.MonkeyPatch) -> None:
     """A leader trusts that its notices arrive before any answer that it gives to others."""
-    patch.setattr(Ringer, "ring", lambda self, stamp=0: True)
+    patch.setattr(Ringer, "notify_gateways", lambda self, stamp=0: True)
 
 
 def deferred_believed(patch: pytest.MonkeyPatch) -> None:
@@ -563,7 +567,7 @@ def deferred_believed(patch: pytest.MonkeyPatch) -> None:
 
 def deferred_for_two(patch: pytest.MonkeyPatch) -> None:
     """A leader goes on deferring its state file although a second lane has opened."""
-    patch.setattr(Publisher, "catch_up", lambda self, state: None)
+    patch.setattr(Publisher, "write_deferred_state", lambda self, state: None)
 
 
 def never_woken(patch: pytest.MonkeyPatch) -> None:
@@ -582,7 +586,7 @@ def never_woken(patch: pytest.MonkeyPatch) -> None:
 
 def end_unconfirmed(patch: pytest.MonkeyPatch) -> None:
     """A gateway tells a reader that there is no more without finding out whether its host still leads."""
-    patch.setattr(Confirmation, "since", lambda self, began: True)
+    patch.setattr(Confirmation, "has_held_since", lambda self, began: True)
 
 
 def lease_outlives_lanes(patch: pytest.MonkeyPatch) -> None:
@@ -592,17 +596,17 @@ def lease_outlives_lanes(patch: pytest.MonkeyPatch) -> None:
 
 def out_of_range_by_lease(patch: pytest.MonkeyPatch) -> None:
     """A gateway answers OFFSET_OUT_OF_RANGE without a new confirmation."""
-    patch.setattr(Confirmation, "is_fresh", Confirmation.since)
+    patch.setattr(Confirmation, "is_fresh", Confirmation.has_held_since)
 
 
 def stale_answers(patch: pytest.MonkeyPatch) -> None:
     """An answer to Metadata is kept though the image has changed."""
-    honest = MetadataCache.find
+    honest = MetadataCache.get
 
     def find(self: MetadataCache, state: Any, asked: Any, correlation_id: int) -> Any:
         return honest(self, self._state, asked, correlation_id)
 
-    patch.setattr(MetadataCache, "find", find)
+    patch.setattr(MetadataCache, "get", find)
 
 
 # Groups

@@ -27,7 +27,7 @@ def index_to_watermark(patch: pytest.MonkeyPatch) -> None:
     async def complete(self: Tail, timeout_s: float) -> None:
         await self.catch_up()
 
-    patch.setattr(Tail, "complete", complete)
+    patch.setattr(Tail, "read_all_committed", complete)
 
 
 def loads_to_watermark(patch: pytest.MonkeyPatch) -> None:
@@ -36,7 +36,7 @@ def loads_to_watermark(patch: pytest.MonkeyPatch) -> None:
     async def reach(self: Tail, end: int, timeout_s: float) -> None:
         await self.catch_up()
 
-    patch.setattr(Tail, "reach", reach)
+    patch.setattr(Tail, "read_until_offset", reach)
 
 
 def given_early(patch: pytest.MonkeyPatch) -> None:
@@ -51,26 +51,26 @@ def given_early(patch: pytest.MonkeyPatch) -> None:
 
 def generation_kept_back(patch: pytest.MonkeyPatch) -> None:
     """A generation is logged only with its assignments, though its number was given out before."""
-    honest = ClassicGroup._save
+    honest = ClassicGroup._write_group_record
 
     def save(self: ClassicGroup, now: Any, step: Any) -> None:
         if self.state.value != "CompletingRebalance":
             honest(self, now, step)
 
-    patch.setattr(ClassicGroup, "_save", save)
+    patch.setattr(ClassicGroup, "_write_group_record", save)
 
 
 def answers_first(patch: pytest.MonkeyPatch) -> None:
     """A Coordinator answers before what it has decided is committed."""
-    honest = GroupService.follow
+    honest = GroupService.apply_step
 
     def follow(self: GroupService, step: Step) -> None:
         replies, step.replies = step.replies, []
         for token, reply in replies:
-            self._answer(token, reply)
+            self._send_reply(token, reply)
         honest(self, step)
 
-    patch.setattr(GroupService, "follow", follow)
+    patch.setattr(GroupService, "apply_step", follow)
 
 
 def commit_not_logged(patch: pytest.MonkeyPatch) -> None:

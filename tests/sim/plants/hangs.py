@@ -22,9 +22,9 @@ def silent_disk_ignored(patch: pytest.MonkeyPatch) -> None:
 
 def wait_for_cpu_counted(patch: pytest.MonkeyPatch) -> None:
     """Time in which a process waits for a CPU counts against its answer to a ping."""
-    honest = RunTime.look
+    honest = RunTime.add_sample
 
     def look(self: RunTime, now: float, states: str, ticks: int, *, most_s: float) -> bool:
         return honest(self, now, states.replace(RUNNABLE, "S"), ticks, most_s=most_s) or RUNNABLE in states
 
-    patch.setattr(RunTime, "look", look)
+    patch.setattr(RunTime, "add_sample", look)

@@ -32,12 +32,12 @@ def source_producer_ids_kept(patch: pytest.MonkeyPatch) -> None:
 
 def source_leader_epochs_kept(patch: pytest.MonkeyPatch) -> None:
     """Copied batches keep the leader epoch of the source."""
-    honest = copies.adopted
+    honest = copies.adapt_copied_batches
 
     def adopted(records: memoryview, *, epoch: int, **named: Any) -> bytearray:
         return honest(records, epoch=read_header(records).leader_epoch if records else epoch, **named)
 
-    patch.setattr(copies, "adopted", adopted)
+    patch.setattr(copies, "adapt_copied_batches", adopted)
 
 
 def copy_is_writable(patch: pytest.MonkeyPatch) -> None:
@@ -45,15 +45,15 @@ def copy_is_writable(patch: pytest.MonkeyPatch) -> None:
 
     def write(log: Any, writer: Any, topic: str, mail: list[Any], now_ms: int) -> Any:
         if any(isinstance(item.batch, copies.Copy) for item in mail):
-            return copies.write_marked(log, writer, topic, mail, now_ms)
+            return copies.write_to_mirrored_log(log, writer, topic, mail, now_ms)
         return writer.write(mail, now_ms)
 
-    patch.setattr(leader, "write_marked", write)
+    patch.setattr(leader, "write_to_mirrored_log", write)
 
 
 def copied_transactions_left_open(patch: pytest.MonkeyPatch) -> None:
     """No leader aborts what a forced promotion has cut off."""
-    patch.setattr(leader, "aborts", lambda log: [])
+    patch.setattr(leader, "pending_abort_markers", lambda log: [])
 
 
 # The copier
@@ -66,29 +66,29 @@ def source_truncation_unseen(patch: pytest.MonkeyPatch) -> None:
 
 def shorter_source_awaited(patch: pytest.MonkeyPatch) -> None:
     """A source that ends before the copy is asked again and again."""
-    honest = Copy.bounded
-    patch.setattr(Copy, "bounded", lambda self, start, end: honest(self, start, max(end, self.position)))
+    honest = Copy.on_source_bounds
+    patch.setattr(Copy, "on_source_bounds", lambda self, start, end: honest(self, start, max(end, self.position)))
 
 
 def lagging_source_counts_as_truncated(patch: pytest.MonkeyPatch) -> None:
     """The high watermark in a fetch is believed, also from a new leader."""
-    honest = Copy.fetched
+    honest = Copy.on_fetch_response
 
     def fetched(self: Copy, records: memoryview, start: int, end: int, *times: int) -> Any:
-        return self.bounded(start, end) if end < self.position else honest(self, records, start, end, *times)
+        return self.on_source_bounds(start, end) if end < self.position else honest(self, records, start, end, *times)
 
-    patch.setattr(Copy, "fetched", fetched)
+    patch.setattr(Copy, "on_fetch_response", fetched)
 
 
 def source_recreation_unseen(patch: pytest.MonkeyPatch) -> None:
     """The id of the source's topic is not checked."""
-    patch.setattr(Copy, "check_topic", lambda self, source_id: None)
+    patch.setattr(Copy, "check_source_topic_id", lambda self, source_id: None)
     fetch_by_name_believed(patch)
 
 
 def fetch_by_name_believed(patch: pytest.MonkeyPatch) -> None:
     """The topic's id is checked now and then, but not after each fetch by name."""
-    patch.setattr(copier, "_check_ids", mock.AsyncMock())
+    patch.setattr(copier, "_check_topic_ids", mock.AsyncMock())
 
 
 def unread_records_skipped(patch: pytest.MonkeyPatch) -> None:
@@ -115,12 +115,12 @@ def first_copy_forgotten(patch: pytest.MonkeyPatch) -> None:
 
 def skip_leaves_a_hole(patch: pytest.MonkeyPatch) -> None:
     """A copy that begins again keeps its older records."""
-    patch.setattr(Copy, "_skip", lambda self, start: None)
+    patch.setattr(Copy, "_skip_to_source_start", lambda self, start: None)
 
 
 def skipped_markers_not_replaced(patch: pytest.MonkeyPatch) -> None:
     """A transaction whose marker is skipped stays open."""
-    patch.setattr(copies, "_last_markers", lambda *_: b"")
+    patch.setattr(copies, "_build_final_abort_markers", lambda *_: b"")
 
 
 def finished_copy_skips(patch: pytest.MonkeyPatch) -> None:
@@ -130,12 +130,12 @@ def finished_copy_skips(patch: pytest.MonkeyPatch) -> None:
 
 def source_deletions_followed(patch: pytest.MonkeyPatch) -> None:
     """What the source deletes is deleted here too."""
-    patch.setattr(Copy, "_beginning", lambda self, source_start: source_start)
+    patch.setattr(Copy, "_desired_log_start", lambda self, source_start: source_start)
 
 
 def deleted_beginning_kept(patch: pytest.MonkeyPatch) -> None:
     """The padding before the source's start is never trimmed."""
-    patch.setattr(Copy, "_beginning", lambda self, source_start: 0)
+    patch.setattr(Copy, "_desired_log_start", lambda self, source_start: 0)
 
 
 def expired_tombstones_unseen(patch: pytest.MonkeyPatch) -> None:
@@ -148,24 +148,24 @@ def expired_tombstones_unseen(patch: pytest.MonkeyPatch) -> None:
 
 def committed_epochs_kept(patch: pytest.MonkeyPatch) -> None:
     """A group's offsets are committed with the source's leader epochs."""
-    honest = Sync._commit
+    honest = Sync._commit_group_offsets
 
     async def commit(self: Sync, group: str, theirs: Any, *arguments: Any) -> None:
         epochs = {where: committed.leader_epoch for where, committed in theirs.items()}
         with mock.patch.object(self._groups, "commit", partial(self._groups.commit, epochs=epochs)):
             await honest(self, group, theirs, *arguments)
 
-    patch.setattr(Sync, "_commit", commit)
+    patch.setattr(Sync, "_commit_group_offsets", commit)
 
 
 def offsets_beyond_the_copy(patch: pytest.MonkeyPatch) -> None:
     """A group's offset follows before its records."""
-    honest = mirror_rules.followed_offsets
+    honest = mirror_rules.group_offsets_to_mirror
 
     def followed(source: Any, here: Any, ends: Any, **named: Any) -> Any:
         return honest(source, here, dict.fromkeys(ends, 2**62), **named)
 
-    patch.setattr(mirror_rules, "followed_offsets", followed)
+    patch.setattr(mirror_rules, "group_offsets_to_mirror", followed)
 
 
 def source_safety_followed(patch: pytest.MonkeyPatch) -> None:
@@ -178,17 +178,17 @@ def source_safety_followed(patch: pytest.MonkeyPatch) -> None:
 
 def promoted_while_behind(patch: pytest.MonkeyPatch) -> None:
     """The promotion takes the copy's ends for those of the source."""
-    honest = promotion.Orderly._ends
+    honest = promotion.Orderly._fetch_all_end_offsets
 
     async def ends(self: promotion.Orderly, cluster: Any, places: Any, **named: Any) -> Any:
         return await honest(self, self._mirror.target, places, **named)
 
-    patch.setattr(promotion.Orderly, "_ends", ends)
+    patch.setattr(promotion.Orderly, "_fetch_all_end_offsets", ends)
 
 
 def promoted_while_ends_move(patch: pytest.MonkeyPatch) -> None:
     """The promotion waits only for the ends that the source had at first."""
-    honest, read, first = promotion._behind, promotion.Orderly._ends, {}
+    honest, read, first = promotion._describe_lagging, promotion.Orderly._fetch_all_end_offsets, {}
 
     async def first_ends(self: promotion.Orderly, cluster: Any, places: Any, *, stable: bool = False) -> Any:
         ends = await read(self, cluster, places, stable=stable)
@@ -197,10 +197,10 @@ def promoted_while_ends_move(patch: pytest.MonkeyPatch) -> None:
     def behind(rows: Any, ends: Any) -> list[str]:
         return honest([row for row in rows if row.end < ends.get((row.topic, row.partition), 0)], ends)
 
-    patch.setattr(promotion, "_behind", behind)
-    patch.setattr(promotion.Orderly, "_ends", first_ends)
+    patch.setattr(promotion, "_describe_lagging", behind)
+    patch.setattr(promotion.Orderly, "_fetch_all_end_offsets", first_ends)
 
 
 def promoted_within_a_transaction(patch: pytest.MonkeyPatch) -> None:
     """The promotion does not compare last stable offsets with the source's ends."""
-    patch.setattr(promotion.Orderly, "_check_stable", mock.AsyncMock())
+    patch.setattr(promotion.Orderly, "_check_no_open_transactions", mock.AsyncMock())

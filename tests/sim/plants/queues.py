@@ -38,21 +38,23 @@ def confirmed_unstored(patch: pytest.MonkeyPatch) -> None:
 
 def renewal_ignored(patch: pytest.MonkeyPatch) -> None:
     """A renewal is confirmed, but the lock keeps its old end."""
-    honest = QueueMachine._renew
-    patch.setattr(QueueMachine, "_renew", lambda self, runs, due_ms: [honest(self, [run], run.due_ms) for run in runs])
+    honest = QueueMachine._renew_locks
+    patch.setattr(
+        QueueMachine, "_renew_locks", lambda self, runs, due_ms: [honest(self, [run], run.due_ms) for run in runs]
+    )
 
 
 def any_member_acknowledges(patch: pytest.MonkeyPatch) -> None:
     """A locked record can be acknowledged by a member whose own lock has ended."""
-    honest = QueueMachine._check_held
+    honest = QueueMachine._check_locks_held
 
     def check_held(self: QueueMachine, member: str, first: int, last: int, start: int) -> None:
-        for run in self.locked.within(first, last):
+        for run in self.locked.iter_range(first, last):
             with suppress(InvalidRecordStateError):
                 return honest(self, run.member, first, last, start)
         return honest(self, member, first, last, start)
 
-    patch.setattr(QueueMachine, "_check_held", check_held)
+    patch.setattr(QueueMachine, "_check_locks_held", check_held)
 
 
 def ended_lock_confirmed(patch: pytest.MonkeyPatch) -> None:
@@ -60,7 +62,7 @@ def ended_lock_confirmed(patch: pytest.MonkeyPatch) -> None:
     honest = QueueMachine.acknowledge
 
     def acknowledge(self: QueueMachine, message: m.Acknowledge, now_ms: int) -> None:
-        if any(last >= self.start for _, last, _ in message.ranges):
+        if any(last >= self.start_offset for _, last, _ in message.ranges):
             honest(self, message, now_ms)
 
     patch.setattr(QueueMachine, "acknowledge", acknowledge)
@@ -73,26 +75,26 @@ def lease_without_end(patch: pytest.MonkeyPatch) -> None:
 
 def archived_before_the_letter(patch: pytest.MonkeyPatch) -> None:
     """A dead record is finished while its letter is still on its way."""
-    honest = DeadLetters._write
+    honest = DeadLetters._write_letters
 
     async def write(self: DeadLetters, wanted: dict[int, Run]) -> int:
         for offset in wanted:
-            self._machine.archived(offset, offset)
+            self._machine.on_archived(offset, offset)
         self._on_archived()
         return await honest(self, wanted)
 
-    patch.setattr(DeadLetters, "_write", write)
+    patch.setattr(DeadLetters, "_write_letters", write)
 
 
 def delay_not_stored(patch: pytest.MonkeyPatch) -> None:
     """The end of a retry delay is only in the Queue's memory."""
-    honest = Run.stored
-    patch.setattr(Run, "stored", lambda self: replace(honest(self), due_ms=0))
+    honest = Run.to_stored
+    patch.setattr(Run, "to_stored", lambda self: replace(honest(self), due_ms=0))
 
 
 def aborted_delivered(patch: pytest.MonkeyPatch) -> None:
     """With read_committed the index of aborted transactions is not read."""
-    patch.setattr(Batches, "_aborted", lambda self, piece: [])
+    patch.setattr(Batches, "_aborted_transactions", lambda self, piece: [])
 
 
 def unsent_attempt_counts(patch: pytest.MonkeyPatch) -> None:
@@ -100,9 +102,9 @@ def unsent_attempt_counts(patch: pytest.MonkeyPatch) -> None:
 
     def return_unsent(self: QueueMachine, member: str, ranges: list[tuple[int, int, int]]) -> None:
         for first, last, count in ranges:
-            for run in list(self.locked.within(first, last)):
+            for run in list(self.locked.iter_range(first, last)):
                 if (run.member, run.count) == (member, count):
-                    self._release(self.locked.take(run.first, run.last), 0)
+                    self._release(self.locked.pop_range(run.first, run.last), 0)
 
     patch.setattr(QueueMachine, "return_unsent", return_unsent)
 
@@ -116,9 +118,9 @@ def start_fixed_late(patch: pytest.MonkeyPatch) -> None:
     def load(self: QueueLink, lane: Any) -> None:
         self.lane, self.dry, self._starting = lane, False, False
         for waiter in list(self.waiters):
-            waiter.link_changed(self, None)
+            waiter.on_link_changed(self, None)
 
-    patch.setattr(QueueLink, "_load", load)
+    patch.setattr(QueueLink, "_request_progress_load", load)
 
 
 # The QueueStore
@@ -137,14 +139,14 @@ def locked_counts_as_finished(patch: pytest.MonkeyPatch) -> None:
 
 def old_queue_writes(patch: pytest.MonkeyPatch) -> None:
     """The Queue of an old leader epoch may open the progress again."""
-    honest = Ledger.open
+    honest = Ledger.open_writer
 
     def opened(self: Ledger, lane: Any, queue: m.Hello, message: m.OpenProgress) -> Step:
         return honest(self, lane, replace(queue, epoch=2**30, incarnation=0), message)
 
-    patch.setattr(Ledger, "open", opened)
+    patch.setattr(Ledger, "open_writer", opened)
 
 
 def cut_without_snapshots(patch: pytest.MonkeyPatch) -> None:
     """A checkpoint cuts the state log, and writes no snapshots."""
-    patch.setattr(Ledger, "write_again", lambda self, keys: Step())
+    patch.setattr(Ledger, "rewrite_snapshots", lambda self, keys: Step())

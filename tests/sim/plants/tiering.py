@@ -38,12 +38,12 @@ def upload_not_read_back(patch: pytest.MonkeyPatch) -> None:
 
 def read_needs_a_claim(patch: pytest.MonkeyPatch) -> None:
     """A leader serves no remote record before it has written the manifest."""
-    patch.setattr(Leader, "_use", lambda self, claim: claim.held and setattr(self, "claim", claim))
+    patch.setattr(Leader, "_set_claim", lambda self, claim: claim.held and setattr(self, "claim", claim))
 
 
 def later_aborts_unlisted(patch: pytest.MonkeyPatch) -> None:
     """A remote segment lists only the aborts whose markers are in it."""
-    patch.setattr(SegmentReader, "aborted", lambda self, known: (self._aborted, {}))
+    patch.setattr(SegmentReader, "find_aborted_transactions", lambda self, known: (self._aborted, {}))
 
 
 def manifest_written_blindly(patch: pytest.MonkeyPatch) -> None:
@@ -63,15 +63,17 @@ def old_leader_claims(patch: pytest.MonkeyPatch) -> None:
 
 def histories_not_compared(patch: pytest.MonkeyPatch) -> None:
     """A claim compares only the ends of the manifest and the log."""
-    patch.setattr(machine, "agreed_end", lambda manifest, local: min(manifest.remote_end, local.end))
-    patch.setattr(fingerprints, "_has_batch", lambda *_: True)
+    patch.setattr(machine, "common_history_end", lambda manifest, local: min(manifest.remote_end, local.end))
+    patch.setattr(fingerprints, "_has_batch_with_crc", lambda *_: True)
 
 
 def sweep_skips_pages(patch: pytest.MonkeyPatch) -> None:
     """The segments inside pages count as unnamed."""
-    honest = RemoteLog.has
+    honest = RemoteLog.spans_contain_stem
     patch.setattr(
-        RemoteLog, "has", lambda self, spans, stem: honest(self, [replace(span, level=0) for span in spans], stem)
+        RemoteLog,
+        "spans_contain_stem",
+        lambda self, spans, stem: honest(self, [replace(span, level=0) for span in spans], stem),
     )
 
 
@@ -80,13 +82,17 @@ def sweep_skips_pages(patch: pytest.MonkeyPatch) -> None:
 
 def follower_deletes_unrecorded(patch: pytest.MonkeyPatch) -> None:
     """A follower is permitted whatever its local retention wants."""
-    patch.setattr(Tiers, "announce", lambda *_: None)
-    patch.setattr(Follower, "tell", lambda self, manifest, start, _: Role.tell(self, manifest, start, self.local.end))
+    patch.setattr(Tiers, "on_remote_end_announced", lambda *_: None)
+    patch.setattr(
+        Follower,
+        "notify_replica",
+        lambda self, manifest, start, _: Role.notify_replica(self, manifest, start, self.local.end),
+    )
 
 
 def local_start_taken_for_log_start(patch: pytest.MonkeyPatch) -> None:
     """A new leader's manifest begins where its disk does."""
-    patch.setattr(machine, "adopted_start", lambda manifest, local: local.local_start)
+    patch.setattr(machine, "new_leader_log_start", lambda manifest, local: local.local_start)
 
 
 def remote_producers_forgotten(patch: pytest.MonkeyPatch) -> None:
@@ -113,7 +119,7 @@ def store_failure_is_out_of_range(patch: pytest.MonkeyPatch) -> None:
 
 def only_the_disk_is_searched(patch: pytest.MonkeyPatch) -> None:
     """A search by time finds nothing in the store."""
-    patch.setattr(TimeSearch, "_take", lambda *_: False)
+    patch.setattr(TimeSearch, "_record_match", lambda *_: False)
 
 
 def follower_says_out_of_range(patch: pytest.MonkeyPatch) -> None:
@@ -123,10 +129,10 @@ def follower_says_out_of_range(patch: pytest.MonkeyPatch) -> None:
 
 def follower_serves_to_its_end(patch: pytest.MonkeyPatch) -> None:
     """A follower serves records that are not committed yet."""
-    honest = readers.state_of
+    honest = readers.follower_log_state
 
     def state_of(log: Log, epoch: int) -> Any:
         segment, position = log.position_of(log.end_offset)
         return replace(honest(log, epoch), high_watermark=log.end_offset, segment=segment, position=position)
 
-    patch.setattr(readers, "state_of", state_of)
+    patch.setattr(readers, "follower_log_state", state_of)

@@ -21,7 +21,7 @@ from logeion.wire.errors import InvalidProducerEpochError
 
 
 def _not_waiting(patch: pytest.MonkeyPatch, is_early: Any) -> None:
-    honest = TransactionMachine._when_durable
+    honest = TransactionMachine._emit_when_durable
 
     def when_durable(self: TransactionMachine, name: str, effect: Any) -> None:
         if is_early(effect, self.transactions.get(name)):
@@ -30,7 +30,7 @@ def _not_waiting(patch: pytest.MonkeyPatch, is_early: Any) -> None:
         else:
             honest(self, name, effect)
 
-    patch.setattr(TransactionMachine, "_when_durable", when_durable)
+    patch.setattr(TransactionMachine, "_emit_when_durable", when_durable)
 
 
 def marker_first(patch: pytest.MonkeyPatch) -> None:
@@ -50,25 +50,25 @@ def answer_first(patch: pytest.MonkeyPatch) -> None:
 
 def prepared_aborted(patch: pytest.MonkeyPatch) -> None:
     """A new coordinator takes a prepared transaction for an ongoing one, which then times out."""
-    honest = TransactionMachine.load
+    honest = TransactionMachine.load_transaction
 
     def load(self: TransactionMachine, name: str, stored: Any) -> Any:
         return honest(self, name, states.replace(stored, state=states.ONGOING) if stored.partitions else stored)
 
-    patch.setattr(TransactionMachine, "load", load)
+    patch.setattr(TransactionMachine, "load_transaction", load)
 
 
 def zombie_returns(patch: pytest.MonkeyPatch) -> None:
     """A producer gets a new epoch although another producer has taken its id."""
-    patch.setattr(states, "check_init", lambda known, request: None)
+    patch.setattr(states, "check_init_producer_id", lambda known, request: None)
 
 
 def all_verified(patch: pytest.MonkeyPatch) -> None:
     """Each partition counts as part of the transaction, as before KIP-890."""
-    honest = TransactionMachine._enlist
+    honest = TransactionMachine._add_or_verify_partitions
     patch.setattr(
         TransactionMachine,
-        "_enlist",
+        "_add_or_verify_partitions",
         lambda self, request, now: honest(self, request, now) if request.add else m.Enlisted(),
     )
 
@@ -78,7 +78,7 @@ def all_verified(patch: pytest.MonkeyPatch) -> None:
 
 def old_epoch_taken(patch: pytest.MonkeyPatch) -> None:
     """The new epoch in a marker does not stop a late batch of the epoch before."""
-    honest, appended = ProducerStates.check, set()
+    honest, appended = ProducerStates.check_epoch_and_sequence, set()
 
     def check(self: ProducerStates, header: Any) -> Any:
         try:
@@ -90,12 +90,12 @@ def old_epoch_taken(patch: pytest.MonkeyPatch) -> None:
         finally:
             appended.add(header.crc)
 
-    patch.setattr(ProducerStates, "check", check)
+    patch.setattr(ProducerStates, "check_epoch_and_sequence", check)
 
 
 def verified_for_good(patch: pytest.MonkeyPatch) -> None:
     """A verification still counts after a marker has overtaken it."""
-    patch.setattr(Transactions, "ended_since", lambda self, header, offset: False)
+    patch.setattr(Transactions, "has_ended_since", lambda self, header, offset: False)
 
 
 def marker_repeated(patch: pytest.MonkeyPatch) -> None:
@@ -113,7 +113,7 @@ def marker_unreplicated(patch: pytest.MonkeyPatch) -> None:
 
 def stable_too_far(patch: pytest.MonkeyPatch) -> None:
     """The last stable offset stops at the newest open transaction, not at the oldest."""
-    patch.setattr(ProducerStates, "first_open", lambda self: max(self._open.values(), default=None))
+    patch.setattr(ProducerStates, "first_open_txn_offset", lambda self: max(self._open.values(), default=None))
 
 
 def aborts_truncated(patch: pytest.MonkeyPatch) -> None:
@@ -124,17 +124,17 @@ def aborts_truncated(patch: pytest.MonkeyPatch) -> None:
         cuts = offset < self.end_offset
         honest(self, offset)
         if cuts:
-            self.aborts.rewrite(self.active.base, [])
+            self.aborts.rewrite_from(self.active_segment.base, [])
 
     patch.setattr(Log, "truncate", truncate)
 
 
 def open_forgotten(patch: pytest.MonkeyPatch) -> None:
     """The open transactions in a snapshot are not restored."""
-    patch.setattr(ProducerStates, "_find_open", lambda self: None)
+    patch.setattr(ProducerStates, "_rebuild_open_transactions", lambda self: None)
 
 
 def one_index_read(patch: pytest.MonkeyPatch) -> None:
     """A fetch misses the aborts whose markers lie in later segments."""
-    honest = LogView._aborts
-    patch.setattr(LogView, "_aborts", lambda self, piece, last_abort: honest(self, piece, piece.segment))
+    honest = LogView._read_abort_entries
+    patch.setattr(LogView, "_read_abort_entries", lambda self, piece, last_abort: honest(self, piece, piece.segment))

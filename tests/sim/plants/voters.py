@@ -28,7 +28,7 @@ def old_set_counts(patch: pytest.MonkeyPatch) -> None:
         end = sorted((known.get(peer, 0) for peer in voters), reverse=True)[len(voters) // 2]
         return end if log.term_at(end) == voter.term else voter.committed
 
-    patch.setattr(raft_leader, "committable", committable)
+    patch.setattr(raft_leader, "committable_offset", committable)
 
 
 def second_change(patch: pytest.MonkeyPatch) -> None:
@@ -37,17 +37,19 @@ def second_change(patch: pytest.MonkeyPatch) -> None:
 
     def change(self: Member, ticket: int, wish: ChangeVoters, now: float, acts: Any) -> None:
         if self._change is not None:
-            acts.answers.append(Answer(self._change.ticket, member._lost("another change was asked for")))
+            acts.answers.append(
+                Answer(self._change.ticket, member._unknown_outcome_refusal("another change was asked for"))
+            )
             self._change = None
         honest(self, ticket, wish, now, acts)
 
     patch.setattr(Member, "_change_voters", change)
-    patch.setattr(raft_leader, "_check_settled", lambda voter, leader: None)
+    patch.setattr(raft_leader, "_check_voter_change_allowed", lambda voter, leader: None)
 
 
 def answered_early(patch: pytest.MonkeyPatch) -> None:
     """A change is said to be done as soon as it is in the leader's log."""
-    honest = Member._answer_change
+    honest = Member._answer_voter_change
 
     def answer(self: Member, raft: Any, acts: Any) -> None:
         change = self._change
@@ -56,7 +58,7 @@ def answered_early(patch: pytest.MonkeyPatch) -> None:
             self._change = None
         honest(self, raft, acts)
 
-    patch.setattr(Member, "_answer_change", answer)
+    patch.setattr(Member, "_answer_voter_change", answer)
 
 
 def removed_counts(patch: pytest.MonkeyPatch) -> None:
@@ -65,12 +67,12 @@ def removed_counts(patch: pytest.MonkeyPatch) -> None:
     def committable(voter: Any, leader: Any) -> int:
         log = voter.log
         known = {peer: progress.match for peer, progress in leader.progress.items()} | {voter.me: log.end}
-        ends = sorted((known.get(peer, 0) for peer in {*log.voters, *log.voters_before}), reverse=True)
+        ends = sorted((known.get(peer, 0) for peer in {*log.voters, *log.previous_voters}), reverse=True)
         end = ends[len(log.voters) // 2]
         return end if log.term_at(end) == voter.term else voter.committed
 
-    patch.setattr(raft_leader, "committable", committable)
-    patch.setattr(raft_leader, "_forget", lambda leader, peer: None)
+    patch.setattr(raft_leader, "committable_offset", committable)
+    patch.setattr(raft_leader, "_drop_peer_progress", lambda leader, peer: None)
 
 
 def voter_sync_ignored(patch: pytest.MonkeyPatch) -> None:
@@ -99,24 +101,24 @@ def remembers_nothing_lost(patch: pytest.MonkeyPatch) -> None:
 
 def commits_alone(patch: pytest.MonkeyPatch) -> None:
     """A leader commits what only its own log has."""
-    patch.setattr(raft_leader, "committable", lambda voter, leader: voter.log.end)
+    patch.setattr(raft_leader, "committable_offset", lambda voter, leader: voter.log.end)
 
 
 def blind_pre_vote(patch: pytest.MonkeyPatch) -> None:
     """A pre-vote is granted without a look at the log."""
-    honest = election.is_fresh
-    patch.setattr(election, "is_fresh", lambda voter, ask: ask.pre or honest(voter, ask))
+    honest = election.is_candidate_up_to_date
+    patch.setattr(election, "is_candidate_up_to_date", lambda voter, ask: ask.pre or honest(voter, ask))
 
 
 def blind_vote(patch: pytest.MonkeyPatch) -> None:
     """A vote is granted without a look at the log. The judge of votes is silent, so that of leaders must object."""
-    patch.setattr(election, "is_fresh", lambda voter, ask: True)
+    patch.setattr(election, "is_candidate_up_to_date", lambda voter, ask: True)
     patch.setattr("tests.sim.raft_judge.Judge.voted", lambda *_: None)
 
 
 def blank_vote_counts(patch: pytest.MonkeyPatch) -> None:
     """A candidate counts the vote of a lost disk like any other."""
-    patch.setattr(Voter, "wins", lambda self, granted, blank: self.is_majority(granted))
+    patch.setattr(Voter, "wins_election", lambda self, granted, blank: self.is_majority(granted))
 
 
 def lease_without_majority(patch: pytest.MonkeyPatch) -> None:
@@ -126,19 +128,19 @@ def lease_without_majority(patch: pytest.MonkeyPatch) -> None:
 
 def reads_by_lease(patch: pytest.MonkeyPatch) -> None:
     """A leader answers reads within its lease, and asks no majority."""
-    patch.setattr(raft_leader, "confirmed_at", raft_leader.lease_until)
+    patch.setattr(raft_leader, "reads_confirmed_until", raft_leader.lease_until)
 
 
 def older_lease_ignored(patch: pytest.MonkeyPatch) -> None:
     """A verdict also cuts short the lease of an older release."""
-    honest = election.miss_leader
+    honest = election.on_leader_gone
 
     def miss_leader(voter: Any, message: Any, now: float) -> None:
         if voter.leader == message.voter != voter.me:
             voter.role.leader_confirms_reads = True
         honest(voter, message, now)
 
-    patch.setattr(election, "miss_leader", miss_leader)
+    patch.setattr(election, "on_leader_gone", miss_leader)
 
 
 def resigns_but_leads(patch: pytest.MonkeyPatch) -> None:

@@ -43,5 +43,5 @@ class BadDiskJudge(Judge):
 
     def published(self, *arguments) -> None:
         super().published(*arguments)
-        for loss in self.image.losses.values():
+        for loss in self.image.unacknowledged_losses.values():
             raise Violated(f"a loss is reported: {loss}")

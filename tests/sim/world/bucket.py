@@ -117,7 +117,7 @@ class SimStore:
         data = self._damaged(data) if fate == DAMAGED else bytes(data)
         await self._request(fate, partial(self._bucket.put, key, data))
 
-    async def put_if(self, key: str, data: bytes, version: str | None) -> str:
+    async def put_if_version(self, key: str, data: bytes, version: str | None) -> str:
         work = partial(self._bucket.put_if, check_key(key), data, version)
         return str(await self._request(self._bucket.refuses(len(data)) or self._fate("put_if", key), work))
 

@@ -23,7 +23,7 @@ CLIENT_CONSTANTS = (
     (clock, "now", lambda: asyncio.get_running_loop().time()),
     (cluster, "Backoff", lambda: Backoff(lambda: 0.5)),
     (connection, "SCRATCH", 2048),
-    (connection, "watch", lambda _: None),
+    (connection, "register_for_fork", lambda _: None),
 )
 
 

@@ -63,21 +63,21 @@ class _Controller(ControllerShell):
         longest = found.election_min_s * settings.patience
         return msgspec.structs.replace(found, election_max_s=longest, append_bytes_max=settings.raft_bytes)
 
-    def publish(self, commit: Commit) -> None:
+    def publish_commit(self, commit: Commit) -> None:
         judge, host = self.process.world.judge, self.spec.node
         if commit.snapshot:
             judge.restored(host, self.member.image, commit.next_offset)
         else:
             judge.published(host, commit.offset, commit.records, commit.next_offset)
-        super().publish(commit)
+        super().publish_commit(commit)
 
-    async def _begin_to_vote(self, message: Told) -> None:
+    async def _become_voter(self, message: Told) -> None:
         self.process.world.note(f"controller {self.spec.node} becomes a voter")
-        await super()._begin_to_vote(message)
+        await super()._become_voter(message)
 
-    def _carry_out(self, acts: Acts) -> None:
+    def _apply_effects(self, acts: Acts) -> None:
         outer, self._unjudged = self._unjudged, acts
-        super()._carry_out(acts)
+        super()._apply_effects(acts)
         self._judge()
         self._unjudged = outer
 
@@ -91,11 +91,11 @@ class _Controller(ControllerShell):
         if acts is not None and self.process.world.settings.moves_voters:
             self.process.world.quorum.stepped(self.process, acts)
 
-    def _ask(self, *arguments: Any, **options: Any) -> None:
-        super()._ask(*arguments, **options)
+    def _queue_request(self, *arguments: Any, **options: Any) -> None:
+        super()._queue_request(*arguments, **options)
         self.committed_when_asked[self._ticket] = self.process.world.judge.committed
 
-    def _answer(self, ticket: int, message: m.Message) -> None:
+    def _send_reply(self, ticket: int, message: m.Message) -> None:
         judge, host = self.process.world.judge, self.spec.node
         committed = getattr(message, "committed", None)
         known = self.committed_when_asked.pop(ticket)
@@ -105,7 +105,7 @@ class _Controller(ControllerShell):
             judge.answered(host, committed)
         if isinstance(message, m.PartitionAltered):
             judge.altered(host, message)
-        super()._answer(ticket, message)
+        super()._send_reply(ticket, message)
 
 
 class ControllerProcess(ShellProcess):

@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 class _Observed(CompanionShell):
     process: CoordinatorProcess
 
-    def lost(self, reason: str, *more: object) -> NoReturn:
+    def on_leader_lost(self, reason: str, *more: object) -> NoReturn:
         self.process.world.note(f"{self.process.name} ends: {reason}")
-        super().lost(reason, *more)
+        super().on_leader_lost(reason, *more)
 
 
 class _Coordinator(_Observed, CoordinatorShell):

@@ -218,10 +218,10 @@ class ProcessFiles(MemoryFiles):
     def is_cached(self, fd: int, position: int, size: int) -> bool:
         return self.device.chance.random() < 0.9
 
-    def can_sync_all(self, path: str) -> bool:
+    def can_sync_file_system(self, path: str) -> bool:
         return self.device.has_syncfs
 
-    def sync_all(self, path: str) -> None:
+    def sync_file_system(self, path: str) -> None:
         """On a ``broken`` disk this fails, and leaves the pages dirty. Each file's own sync then tells its result."""
         self.on_sync()
         self._change("sync_all", path)
@@ -236,7 +236,7 @@ class ProcessFiles(MemoryFiles):
                 device.changes += 1
             device.sync_names(directory)
 
-    def check_written(self, fd: int) -> None:
+    def check_writeback_error(self, fd: int) -> None:
         self._check("sync", self.descriptors[fd][1])
 
     def release(self) -> None:
@@ -269,5 +269,5 @@ class ProcessFiles(MemoryFiles):
         self._change("rename", source)
         self.device.move(source, target)
 
-    def space(self, path: str) -> tuple[int, int]:
+    def free_and_total_bytes(self, path: str) -> tuple[int, int]:
         return self.device.free, 1 << 40

@@ -50,7 +50,7 @@ class GroupGateway(GatewayProcess):
         gateway = self.gateway
         topic = None if gateway is None else gateway.cluster.image.topic(OFFSETS_TOPIC)
         try:
-            return None if topic is None or gateway is None else gateway.groups.node_of(topic, group)
+            return None if topic is None or gateway is None else gateway.groups.coordinator_node(topic, group)
         except KafkaError:
             return None
 
@@ -101,7 +101,7 @@ class GroupGateway(GatewayProcess):
         assert self.gateway is not None
         groups = self.gateway.groups
         if isinstance(message, m.FetchOffsets):
-            return await groups.positions(message, Deadline(TIMEOUT_S))
+            return await groups.fetch_committed_offsets(message, Deadline(TIMEOUT_S))
         if isinstance(message, m.CommitOffsets):
             message = msgspec.structs.replace(message, offsets=[self._named(offset) for offset in message.offsets])
-        return await groups.ask(message.group, message, ANSWERS[type(message)], ANSWER_S)  # type: ignore[union-attr]
+        return await groups.call_coordinator(message.group, message, ANSWERS[type(message)], ANSWER_S)  # type: ignore[union-attr]

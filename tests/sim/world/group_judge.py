@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
 from logeion.actors.coordinator import records
-from logeion.actors.coordinator.stored import Stored, assemble, key_of
+from logeion.actors.coordinator.stored import Stored, assemble_group_records, decode_owning_key
 from logeion.actors.rules.consumer_protocol import read_assignment
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.wire.batch import read_header
-from logeion.wire.records import batch_records
+from logeion.wire.records import decode_batch_records
 from tests.sim.world.engine import Violated
 from tests.sim.world.logview import Batch
 
@@ -104,17 +104,17 @@ class GroupJudge:
         while (batch := truth.batches.get(at)) is not None:
             self._check_writer(truth, batch)
             data = memoryview(struct.pack(">qii", batch.base, len(batch.body) + 4, batch.epoch) + batch.body)
-            for record in batch_records(data, read_header(data), max_bytes=1_048_576):
-                self._apply(self._whole(Stored.of(record)))
+            for record in decode_batch_records(data, read_header(data), max_bytes=1_048_576):
+                self._apply(self._whole(Stored.from_record(record)))
             at = batch.next
         self._read[truth.key] = at
 
     def _whole(self, stored: Stored) -> records.GroupRecord:
         """The machine's record of which this is the newest part."""
-        key = key_of(stored.key)
+        key = decode_owning_key(stored.key)
         parts = self._parts.setdefault(key, {})
         parts[stored.key] = stored
-        return next(iter(assemble(parts.values())), records.GroupRecord(key, None))
+        return next(iter(assemble_group_records(parts.values())), records.GroupRecord(key, None))
 
     def _apply(self, record: records.GroupRecord) -> None:
         group, value = self.group(record.key.group), record.value

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from logeion.actors import messages as m
-from logeion.actors.kinds import WHILE_NEEDED, kind_of, placed
+from logeion.actors.kinds import WHILE_NEEDED, kind_of, kinds_with_placement
 from logeion.actors.messages.exit_codes import EXIT_STORAGE
 from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.settings.config import Config
@@ -131,7 +131,7 @@ class Host:
         self.world.engine.after(self.world.engine.random.uniform(0.002, 0.015), self._fix, fixed, tree)
 
     def _fix(self, fixed: str, tree: int) -> None:
-        is_needed = kind_of(fixed) in self._needed or kind_of(fixed) not in placed(WHILE_NEEDED)
+        is_needed = kind_of(fixed) in self._needed or kind_of(fixed) not in kinds_with_placement(WHILE_NEEDED)
         if self.up and tree == self.tree and fixed not in self.processes and is_needed:
             if fixed.startswith(NUMBERED):
                 self._numbered += 1
@@ -233,7 +233,7 @@ class Host:
             self.world.engine.after(0.001, self._deliver, node, message)
 
     def _deliver(self, node: Process, message: m.Message) -> None:
-        node.run(node.shell.on_supervisor, message)  # type: ignore[attr-defined]
+        node.run(node.shell.on_supervisor_message, message)  # type: ignore[attr-defined]
 
     # Disk
 
@@ -259,7 +259,7 @@ class Host:
         disk.full, disk.broken = False, set()
         self.directories += 1
         self.directory_id = f"directory-{self.number}-{self.directories}"
-        identity.load(Path(DATA), self.number, self.directory_id, ProcessFiles(disk))
+        identity.load_or_create(Path(DATA), self.number, self.directory_id, ProcessFiles(disk))
         disk.full, disk.broken = before
 
     def _gone(self, path: str) -> None:

@@ -9,7 +9,16 @@ from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
 from logeion.actors.lanes.buffers import Frame
-from logeion.actors.lanes.lane import Lane, LaneClosed, LaneListener, LaneTimeout, OnLane, OnReply, RefusedError, refuse
+from logeion.actors.lanes.lane import (
+    Lane,
+    LaneClosed,
+    LaneListener,
+    LaneTimeout,
+    OnLane,
+    OnReply,
+    RefusedError,
+    refuse_unknown_message,
+)
 from logeion.actors.lanes.stream import PEER_CLOSED
 from logeion.wire.buffers import Buffer, FileRange
 from tests.sim.world.network import Port
@@ -27,7 +36,7 @@ class SimLane(Lane):
     def __init__(self, process: AsyncProcess, port: Port) -> None:
         self.loop = process.loop
         self.peer = port.other.hello
-        self.on_message = refuse
+        self.on_message = refuse_unknown_message
         self.on_closed = None
         self.requests_max = 0
         self.port = port
@@ -35,7 +44,7 @@ class SimLane(Lane):
         self._reason = "the peer is gone"
         self._given_up = False
         port.on_message = self._heard
-        port.on_closed = self._over
+        port.on_closed = self._finish_closing
 
     @property
     def owner(self) -> m.Hello:
@@ -50,7 +59,7 @@ class SimLane(Lane):
         return False
 
     @property
-    def unanswered(self) -> int:
+    def pending_request_count(self) -> int:
         return len(self.port._calls)
 
     def call(
@@ -75,8 +84,8 @@ class SimLane(Lane):
         self._process.says(self, 0, message)
         self.port.call(message, answered, timeout_s, self._joined(payload, on_sent))
 
-    def call_at_once(self, call: Any, message: m.Message, payload: bytes, now: float) -> bool:
-        self.call(message, (payload,), on_reply=call.replied, timeout_s=call.deadline - now)
+    def try_call_bundled(self, call: Any, message: m.Message, payload: bytes, now: float) -> bool:
+        self.call(message, (payload,), on_reply=call.on_response, timeout_s=call.deadline - now)
         return True
 
     def tell(
@@ -106,7 +115,7 @@ class SimLane(Lane):
         # What had come already is handed on, as may happen to any process.
         self._given_up = True
         self._process.later(late_s, self.port.close)
-        self._over(self.port)
+        self._finish_closing(self.port)
 
     def _joined(self, payload: Sequence[Buffer], on_sent: Callable[[], None] | None) -> bytes:
         data = b"".join([read_buffer(self._process, buffer) for buffer in payload]) if payload else b""
@@ -119,7 +128,7 @@ class SimLane(Lane):
         # Every other request had come alone.
         self.on_message(self, request, message, Frame(payload, None, alone=request % 2 == 0))
 
-    def _over(self, port: Port) -> None:
+    def _finish_closing(self, port: Port) -> None:
         on_closed, self.on_closed = self.on_closed, None
         if on_closed is not None:
             on_closed(self, PEER_CLOSED if port.got_fin else self._reason)
@@ -237,7 +246,7 @@ class SimStream:
             self.last_read = self._loop.time()
             frame = Frame(self._in.popleft(), None)
             self._on_frame(frame)
-            frame.handed_over()
+            frame.free_unless_retained()
 
     def pause_reading(self) -> None:
         self._paused = True

@@ -25,10 +25,10 @@ class NoPort:
         self.addresses = [address]
         self.connections = ()
 
-    def when_asked(self, loop: object, serve: object) -> None:
+    def defer_until_first_client(self, loop: object, serve: object) -> None:
         """Never."""
 
-    def refuse(self, seconds: float, reason: str) -> None:
+    def refuse_connections_for(self, seconds: float, reason: str) -> None:
         """Simulated clients do not come by this port."""
 
     def close(self) -> None:
@@ -45,14 +45,14 @@ class _Node(NodeShell):
         self.host.serves_hosts = True
         return NoPort(f"host-{self.spec.node}:9093")
 
-    def _do(self, effect: AnyEffect) -> None:
+    def _run_effect(self, effect: AnyEffect) -> None:
         if isinstance(effect, Hung):
             self.host.judge_kill(effect.actor, effect.incarnation)
-        super()._do(effect)
+        super()._run_effect(effect)
 
     def _on_lane(self, lane: Any) -> None:
         """A simulated process has one socket. Other Nodes dial it only for repairs."""
-        (self.repairs.accept if lane.peer.kind == "node" else super()._on_lane)(lane)
+        (self.repairs.accept_lane if lane.peer.kind == "node" else super()._on_lane)(lane)
 
 
 class NodeProcess(ShellProcess):

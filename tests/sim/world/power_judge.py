@@ -69,10 +69,17 @@ class PowerJudge:
                 # A replica takes two traces of a power cut for damage, and asks for a repair: a hole before intact
                 # batches, and a batch whose new epoch is in no file. That is allowed only among unsynced records.
                 survey = Survey(Store(files, spec.directory), config)
-                hole = next((found for found in survey.walk(survey.recovery_point) if isinstance(found, Hole)), None)
+                hole = next(
+                    (
+                        found
+                        for found in survey.walk_batches_and_holes(survey.recovery_point)
+                        if isinstance(found, Hole)
+                    ),
+                    None,
+                )
                 if hole is None or str(hole) not in str(error) or hole.start < survey.certain:
                     raise
-                if hole.epoch is None and hole.stop >= survey.size(hole.segment):
+                if hole.epoch is None and hole.stop >= survey.segment_size(hole.segment):
                     raise
                 copy.is_remote = False  # a sole replica would take a follower's high watermark for synced
                 log, end = open_log(), hole.start

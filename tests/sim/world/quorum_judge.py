@@ -245,7 +245,7 @@ class QuorumJudge:
     def is_whole(self) -> bool:
         """One leads, everybody has and knows all that is committed, and the voters are those that are committed."""
         world, voters = self.world, set(self.voters)
-        leader = next((process for process in world.controllers() if process.member.decides), None)
+        leader = next((process for process in world.controllers() if process.member.is_active_controller), None)
         if leader is None or leader.member.raft is None:
             return False
         raft = leader.member.raft
@@ -258,9 +258,9 @@ class QuorumJudge:
             member = process.member
             if member.closed is not None or member.applied != self.end or member.leader != leader.host:
                 return False
-            if member.votes != (process.host in voters):
+            if member.is_voter != (process.host in voters):
                 return False
-            if member.votes and member.raft is not None:
+            if member.is_voter and member.raft is not None:
                 own = member.raft
                 if own.log.end != raft.log.end or own.blank or set(own.log.voters) != voters:
                     return False

@@ -38,7 +38,7 @@ class LogProcess(ShellProcess):
         self.log: Log | None = None
         self._looked: tuple[int, ...] = ()
         self._judged = False
-        self._shared = on.process_with(pid).shell.shared
+        self._shared = on.process_with(pid).shell.shared_log_services
         super().__init__(world, on, spec, pid)
         self.files.before_change = partial(world.power_judge.before_change, self)
 
@@ -129,10 +129,10 @@ class _Observed(LogShell[Any]):
         self.process.opened(log)
         return log
 
-    def fatal(self, error: StorageError) -> NoReturn:
+    def exit_with_error(self, error: StorageError) -> NoReturn:
         self.process.look_again()
         self.process.world.note(f"{self.process.name} ends: {error}")
-        super().fatal(error)
+        super().exit_with_error(error)
 
 
 class _Leader(_Observed, PartitionShell):
@@ -217,7 +217,7 @@ class ReplicaProcess(LogProcess):
 
     def began(self) -> None:
         service = self.shell.serving
-        honest = service._do
+        honest = service._run_effect
 
         def do(effect: Any) -> None:
             assert self.log is not None
@@ -235,8 +235,8 @@ class ReplicaProcess(LogProcess):
                 replica.high_watermark, replica.saved_watermark = 0, None
             honest_reset(offset)
 
-        honest_reset = service._reset_stale
-        service._do, service._reset_stale = do, reset_stale
+        honest_reset = service._reset_stale_log
+        service._run_effect, service._reset_stale_log = do, reset_stale
 
     @property
     def reign(self) -> int | None:

@@ -38,7 +38,7 @@ class ShellProcess(AsyncProcess):
     start_s = (0.0, 0.0)
 
     def __init__(self, world: World, on: Host, spec: ActorSpec, pid: int) -> None:
-        hello = replace(spec.hello(), node=on.number, pid=pid)
+        hello = replace(spec.build_hello(), node=on.number, pid=pid)
         super().__init__(world, f"{on.number}:{spec.actor}", on=on, hello=hello)
         self.spec: Any = spec
         self.serves = False
@@ -56,7 +56,7 @@ class ShellProcess(AsyncProcess):
 
     def _begin(self) -> None:
         if self.shell.tells_node:
-            self.shell.meet_node()
+            self.shell.connect_to_node()
         self._serving = self.loop.create_task(self._serve())
 
     async def _serve(self) -> None:
@@ -64,7 +64,7 @@ class ShellProcess(AsyncProcess):
             await self.shell.start()
         except Exception as error:  # as the runtime does
             self._fail(error)
-        self.shell.report("running")
+        self.shell.report_state("running")
         self.serves = True
         self.began()
 
@@ -95,7 +95,7 @@ class ShellProcess(AsyncProcess):
         self._stopping = self.loop.create_task(self._stop())
 
     async def _stop(self) -> None:
-        self.shell.report("stopping")
+        self.shell.report_state("stopping")
         if self.serves:
             await self.shell.stop()
         raise Exited(0)

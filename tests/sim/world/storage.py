@@ -47,7 +47,7 @@ def with_shared_writes(seed: int, settings: Settings) -> Settings:
 def _plan_late_turn(syncs: journal_syncs.JournalSyncs, waits: int) -> None:
     """A simulated step takes no time. In a real worker under load, other logs append while the journal waits."""
     syncs._planned = True
-    syncs._system.loop.call_later(BUSY_S, syncs._turn, waits)
+    syncs._system.loop.call_later(BUSY_S, syncs._write_and_sync_entries, waits)
 
 
 def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
@@ -59,5 +59,5 @@ def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
     if settings.journal_s:
         found += [(journal_syncs, "MAX_AGE_S", settings.journal_s), (journal_syncs, "GROUP_MAX", 1)]
     if settings.busy_workers:
-        found += [(sync_machine, "JOIN_AFTER", 0), (journal_syncs.JournalSyncs, "_plan", _plan_late_turn)]
+        found += [(sync_machine, "JOIN_AFTER", 0), (journal_syncs.JournalSyncs, "_schedule_write", _plan_late_turn)]
     return found

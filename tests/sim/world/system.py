@@ -46,7 +46,7 @@ class SimSystem(System):
         # Syncs by a thread take their time while the process goes on: more can happen meanwhile.
         self.waits_for_disk = self.chance.random() < 0.5
 
-    def secret(self) -> bytes:
+    def cluster_secret(self) -> bytes:
         return b""
 
     def now_ms(self) -> int:
@@ -55,26 +55,26 @@ class SimSystem(System):
     def new_id(self) -> str:
         return self.process.world.fresh_id()
 
-    def enter(self, callback: Callable[[], None]) -> None:
+    def run_as_actor(self, callback: Callable[[], None]) -> None:
         self.process.run(callback)
 
-    def tree(self) -> str:
+    def supervisor_id(self) -> str:
         return str(self.on.tree)
 
-    def activity(self, pid: int) -> tuple[str, int]:
+    def process_activity(self, pid: int) -> tuple[str, int]:
         """Whoever runs in the simulator answers; whoever does not is stopped, or waits for a CPU or a hung disk."""
         process = self.on.process_with(pid) if self.process.world.settings.starves else None
         if process is not None and not process.frozen:
             return "R" if process.starved else "S", process.ticks
         return "D" if self.on.hang_s else "T", 0
 
-    def entitle(self, title: str) -> None:
+    def set_process_title(self, title: str) -> None:
         """Nobody lists the processes of a simulated host."""
 
     def exit(self, status: int) -> NoReturn:
         raise Exited(status)
 
-    def threads(self, most: int, name: str) -> Executor:
+    def create_executor(self, most: int, name: str) -> Executor:
         return SimThreads(self.process, most)
 
     def suspend(self) -> bool:
@@ -84,7 +84,7 @@ class SimSystem(System):
     def resume(self, first: Callable[[], object]) -> None:
         self.process.end_suspension(first)
 
-    def object_store(self) -> ObjectStore:
+    def open_object_store(self) -> ObjectStore:
         return SimStore(self.process.world.bucket, self.process)  # type: ignore[attr-defined]
 
     # Lanes
@@ -116,7 +116,7 @@ class SimSystem(System):
             await asyncio.sleep(LOOK_AGAIN_S)
         return await self._reach(lambda: there.reached(target), there.number, on_message, on_closed)
 
-    async def has_ended(self, host: str, port: int, target: str) -> bool:
+    async def has_remote_process_ended(self, host: str, port: int, target: str) -> bool:
         process, there = self.process, self.process.world.host_at(host)
         network, engine = process.world.network, process.engine
         answered: asyncio.Future[bool] = self.loop.create_future()
@@ -148,7 +148,7 @@ class SimSystem(System):
         engine.after(network.delay() * 2, look)
         return await answered
 
-    async def reaches_host(self, host: str, port: int) -> bool:
+    async def can_reach_host(self, host: str, port: int) -> bool:
         world = self.process.world
         return world.network.connects(self.process.host, world.host_at(host).number)
 

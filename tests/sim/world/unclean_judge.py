@@ -168,7 +168,7 @@ class UncleanJudge(Judge):
     def allowed(self, truth: Truth) -> bool:
         """Whether the topic's configuration allows unclean elections now."""
         topic = self.image.topic_by_id(truth.key[0])
-        return topic is not None and self.image.unclean_election(topic.name)
+        return topic is not None and self.image.allows_unclean_election(topic.name)
 
     def _must_be_led(self, truth: Truth) -> None:
         """An unclean election that may be is held in the same moment in which it can be."""
@@ -176,7 +176,9 @@ class UncleanJudge(Judge):
         if newest is None or newest.leader >= 0 or not self.allowed(truth):
             return
         # A host that lives is no use if its log is what was lost: that was told, and others are waited for.
-        can = [node for node in newest.replicas if self.image.eligible(node) and (node, truth.key) not in self.failed]
+        can = [
+            node for node in newest.replicas if self.image.is_eligible(node) and (node, truth.key) not in self.failed
+        ]
         if set(can) - set(newest.adding):
             raise Stuck(f"nobody leads {truth.directory} although {can} could, uncleanly: {newest}")
 
@@ -203,7 +205,7 @@ class UncleanJudge(Judge):
         for node in members:
             taken_away = node not in record.replicas and self.allowed(truth)
             unproven = node in before.restarted and not self.allowed(truth)
-            if self.image.eligible(node) and (node, key) not in self.lost and not taken_away and not unproven:
+            if self.image.is_eligible(node) and (node, key) not in self.lost and not taken_away and not unproven:
                 self._passed[node] = record
         held = 0
         if (record.leader, key) not in self.lost:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 class SimResident(Scope):
     """What the worker has of an actor in it."""
 
-    serves = True
+    has_served = True
     held = None
 
     def __init__(self, worker: WorkerProcess, spec: ActorSpec) -> None:
@@ -66,10 +66,10 @@ class SimResident(Scope):
 
         def gone() -> None:
             self.process.files.release()
-            worker.run(worker.shell.ended, self, status)
+            worker.run(worker.shell.on_resident_exited, self, status)
 
         if worker.alive:
-            worker.step_now(self.process.shell.abandon, (gone,))
+            worker.step_now(self.process.shell.drain_after_crash, (gone,))
 
 
 class _Worker(WorkerShell):
