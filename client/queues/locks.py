@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from operator import attrgetter
 from typing import NamedTuple, cast
 
@@ -21,6 +22,9 @@ from ..positions import RECORDS_BYTES_MAX, TopicPartition
 # The number of partitions whose last batch stays decoded.
 BATCHES_KEPT = 16
 
+# Each job needs one, and a look-up costs less than a new NamedTuple.
+_get_topic_partition = lru_cache(maxsize=1024)(TopicPartition)
+
 
 class QueuePartition(NamedTuple):
     """A partition as share requests name it."""
@@ -32,7 +36,7 @@ class QueuePartition(NamedTuple):
     @property
     def tp(self) -> TopicPartition:
         """The partition as programs name it."""
-        return TopicPartition(self.topic, self.partition)
+        return _get_topic_partition(self.topic, self.partition)
 
 
 @dataclass(slots=True, eq=False)
@@ -97,9 +101,10 @@ class LockReader:
             offset, end = acquired.first_offset, acquired.last_offset + 1
             low, high = (bisect_left(records, bound, key=attrgetter("offset")) for bound in (offset, end))
             for record in records[low:high]:
-                add_lock_without_records(offset, record.offset, ACK_GAP)
+                if offset < record.offset:
+                    add_lock_without_records(offset, record.offset, ACK_GAP)
                 # A handler may change its headers, and a retry comes from the same kept batch.
-                own = Record(record.offset, record.timestamp, record.key, record.value, list(record.headers))
+                own = Record(record.offset, record.timestamp, record.key, record.value, record.headers.copy())
                 locks.append(Lock(node, source, record.offset, record.offset, own, acquired.delivery_count))
                 offset = record.offset + 1
             add_lock_without_records(offset, min(end, readable_end), ACK_GAP)
