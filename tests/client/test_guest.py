@@ -46,7 +46,7 @@ with logeion.connect(bootstrap) as client:
     def tick():
         ticks.append(os.getpid())
         asyncio.get_running_loop().call_later(0.001, tick)
-    logeion.client.blocking.background.background().loop.call_soon_threadsafe(tick)
+    logeion.client.blocking.background.get_background_loop().loop.call_soon_threadsafe(tick)
     if not (child := os.fork()):
         request(b"child")
         os._exit(os.getpid() in ticks)

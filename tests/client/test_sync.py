@@ -127,7 +127,7 @@ def test_what_cannot_be_sent_before_the_interpreter_exits_is_said(
         "logeion.client.blocking.background.EXIT_S = 0.2\n"
         "producer = logeion.connect(sys.argv[1]).producer()\n"
         "producer.send(sys.argv[2], b'sent').result(10)\n"
-        "signals.freeze(int(sys.argv[3]))\n"
+        "signals.freeze_process_tree(int(sys.argv[3]))\n"
         "for n in range(7): producer.send(sys.argv[2], b'%d' % n)\n"
     )
     command = [sys.executable, "-c", code, address, topic, str(process.pid)]

@@ -170,7 +170,7 @@ def test_the_default_follows_cores_and_memory(
 @pytest.mark.second_tier
 @pytest.mark.parametrize(("nodes", "gateways"), [(1, 3), (2, 2)])
 def test_nodes_share_a_host_with_ten_cores(tmp_path: Path, nodes: int, gateways: int) -> None:
-    ten_cores = "import logeion.host, runpy; logeion.host.allowance = lambda: (10, None)"
+    ten_cores = "import logeion.host, runpy; logeion.host.cpu_and_memory_limits = lambda: (10, None)"
     broker = Broker(tmp_path, "-n", str(nodes))
     broker.program = (sys.executable, "-c", f"{ten_cores}; runpy.run_module('logeion', run_name='__main__')")
     try:

@@ -60,7 +60,7 @@ def test_any_name_of_a_group_is_read(group: str, root: str) -> None:
 
 
 def test_workers_follow_the_allowed_cores_and_memory() -> None:
-    code = "from logeion.host.linux import allowance; print(allowance()[0])"
+    code = "from logeion.host.linux import cpu_and_memory_limits; print(cpu_and_memory_limits()[0])"
     core = str(min(os.sched_getaffinity(0)))
     assert subprocess.check_output(["taskset", "-c", core, sys.executable, "-c", code]) == b"1\n"
     assert [Config().max_workers(64, memory) for memory in (None, 2**50, 4 * WORKER_BYTES, 1)] == [63, 63, 4, 1]

@@ -251,15 +251,15 @@ def fork(depth):
         return
     host.end_with_parent()
     if depth == 1:
-        host.leave_terminal()
-    host.close_inherited([])
+        host.detach_from_terminal()
+    host.close_inherited_fds([])
     print(os.getpid(), flush=True)
     if depth < 3:
         fork(depth + 1)
     while True:
         time.sleep(60)
 
-host.lead_tree()
+host.become_tree_root()
 for _ in range(2):
     fork(1)
     input()

@@ -41,7 +41,10 @@ PLANTS = {
         "split_halves", (LEADER,), "self._committing if item.acks == ACKS_ALL else self._persisting", "self._persisting"
     ),
     "acknowledges_at_the_time_out": Plant(
-        "split_halves", (LEADER,), "refusal(error, self.epoch)) for waiter in late", "waiter.answer) for waiter in late"
+        "split_halves",
+        (LEADER,),
+        "make_refusal(error, self.epoch)) for waiter in late",
+        "waiter.answer) for waiter in late",
     ),
     "shrinks_the_isr_without_the_controller": Plant(
         "split_halves", ("actors/partition/isr.py",), "self.maximal = self.committed | wanted", "self.maximal = wanted"
@@ -49,7 +52,7 @@ PLANTS = {
     "overlooks_that_two_logs_differ": Plant(
         "split_halves",
         ("actors/partition/progress.py",),
-        "if epoch < fetch.last_epoch or end < fetch.offset or self._cannot_compare(fetch):",
+        "if epoch < fetch.last_epoch or end < fetch.offset or self._cannot_check_divergence(fetch):",
         "if self._offsets.end < fetch.offset:",
     ),
     "appends_a_repeated_batch": Plant(
@@ -64,17 +67,17 @@ PLANTS = {
     "cuts_to_the_high_watermark_at_a_start": Plant(
         "power_all",
         ("logeion/log/log.py",),
-        "log._settle(opened)",
-        "log._settle(opened); '/__' in store.directory or log.truncate(log.high_watermark)",
+        "log._reconcile_checkpoints(opened)",
+        "log._reconcile_checkpoints(opened); '/__' in store.directory or log.truncate(log.high_watermark)",
     ),
     "serves_records_above_the_high_watermark": Plant(
         "split_halves,power_all",
         ("logeion/log/reading/view.py",),
-        "self._slice(offset, max_bytes, end_segment, end_position)",
-        "self._slice(offset, max_bytes, end_segment, 1 << 40)",
+        "self._find_slice(offset, max_bytes, end_segment, end_position)",
+        "self._find_slice(offset, max_bytes, end_segment, 1 << 40)",
     ),
     "does_not_apply_the_journal": Plant(
-        "power_all", ("logeion/log/restart/opening.py",), "= redo.links_among(listed)", "= []"
+        "power_all", ("logeion/log/restart/opening.py",), "= redo.parse_journal_links(listed)", "= []"
     ),
     "never_fences_a_silent_host": Plant(
         "power_one", ("actors/controller/sessions.py",), "return gone + due", "return gone"

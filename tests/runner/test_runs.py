@@ -303,7 +303,7 @@ def start(**more):
 processes.END_S = 0.1
 under_sudo, plain = start(), start(user=65534)
 os.setuid(65534)
-processes.end_descendants()
+processes.kill_descendants()
 plain.wait()
 print(under_sudo.poll())
 under_sudo.communicate()

@@ -382,7 +382,7 @@ def test_an_unconfirmed_node_sends_records_but_tells_no_end(tmp_path: Path) -> N
         confirmation = Mock(
             confirmed=False, has_held_since=lambda began: False, confirm=mock.AsyncMock(return_value=False)
         )
-        confirmation.soon.return_value, confirmation.is_fresh.return_value = True, False
+        confirmation.is_expected_soon.return_value, confirmation.is_fresh.return_value = True, False
         gateway.state.cluster.confirmation = confirmation
         rows = await gateway.fetch({0: 0, 1: 0}).rows()
         assert [row.high_watermark for row in rows] == [1, -1] and rows[0].records == node.written()

@@ -71,8 +71,8 @@ def test_the_transport_waits_without_a_free_descriptor_and_still_finds_a_closed_
     assert "selectors.DefaultSelector()" in source(tcp.TCPTransport._runWithExpiry)
     program = """
 import os, resource
-from logeion.actors.runtime.process.thespian_traps import install, tcp
-install(1)
+from logeion.actors.runtime.process.thespian_traps import install_workarounds, tcp
+install_workarounds(1)
 reader, _ = os.pipe()
 resource.setrlimit(resource.RLIMIT_NOFILE, (3, 3))
 tcp.TCPTransport._check_fd(reader)

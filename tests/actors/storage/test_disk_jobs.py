@@ -99,7 +99,7 @@ async def test_a_log_refuses_other_threads_until_its_job_has_ended(house: Trimmi
     uses = (
         log.roll,
         log.links.leave_and_clean_up,
-        log.rest,
+        log.close_files_if_idle,
         partial(log.advance_high_watermark, 1),
         partial(timestamp_at_offset, log, 1),
     )
@@ -173,7 +173,7 @@ def test_the_workers_syncs_leave_a_log_alone_while_a_job_has_it(sync: str, journ
     if sync == "runs":
         system.loop.run()
     disk_jobs.DiskJobs(replica.log, system, replica.syncer).add("compaction", Mock(), Mock(), keeps_journal=True)
-    _, begin_job = system.pacer.disk.wait.call_args.args
+    _, begin_job = system.pacer.disk.call_when_thread_free.call_args.args
     begin_job()
     world.go_on()
     assert replica.log.synced_end == replica.ends[-1] == JOINED

@@ -31,9 +31,9 @@ def list_events(machine: SyncMachine) -> Iterator[str]:
     if machine.is_suspended():
         yield "resume"
         return
-    yield from ("request fits", "request_background_sync", "suspend", "drain", "on_journal_left has_spent_links")
+    yield from ("request_sync fits", "request_background_sync", "suspend", "drain", "on_journal_left has_spent_links")
     if machine.phase_to_queue() is not Phase.IDLE:
-        yield "begin_entry fits" if machine.phase is Phase.ENTRY_QUEUED else "begin_segment_sync"
+        yield "begin_journal_entry fits" if machine.phase is Phase.ENTRY_QUEUED else "begin_segment_sync"
     if machine.is_syncing():
         yield from ("on_synced fits has_spent_links has_closed_segments", "on_sync_failed")
     if machine.phase is Phase.ENTRY_RUNS and machine.life is Life.SERVING:
@@ -86,7 +86,7 @@ def test_a_request_ends_only_by_a_failure_or_by_a_sync_that_began_after_it() -> 
     for before, event, result, after in explore():
         if after.life is Life.DRAINING or result is Answer.FAILED:
             continue
-        if event == "request":
+        if event == "request_sync":
             assert after.demand is (Demand.NEXT if before.make_machine().is_syncing() else Demand.COVERED)
         if after.demand is not Demand.NONE:
             assert after.phase not in (Phase.IDLE, Phase.BACKGROUND_QUEUED)

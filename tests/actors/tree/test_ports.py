@@ -98,7 +98,7 @@ def test_a_port_somebody_listens_on_is_refused_by_its_address() -> None:
 def test_a_mark_ends_with_its_process_however_it_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     program = (
         "from logeion.actors.tree.ports import Ports; ports = Ports(); "
-        f"print(ports.one('{ADDRESS}', '--port'), flush=True); input()"
+        f"print(ports.reserve_any_port('{ADDRESS}', '--port'), flush=True); input()"
     )
     with subprocess.Popen(
         [sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
