@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
-# Dropped notes keep their entries in the heap. This is the maximum number of such surplus entries.
+# Dropped notes keep their entries in the heap, until they outnumber the other notes by more than ``SLACK``.
 SLACK = 1_024
 
 

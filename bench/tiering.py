@@ -43,7 +43,7 @@ RATIO_MIN, GROWTH_MAX, WAIT_S = 0.5, 1.5, 300.0
 
 
 def fill(address: str, segments: int) -> int:
-    """Writes until the ``segments`` are only in the store, behind the same local tail. Returns the local start."""
+    """Writes until ``segments`` segments are only in the store, behind a fixed local tail. Returns the local start."""
     records = batch(BATCH_RECORDS, os.urandom(1000))
     batches = segments * (SEGMENT_BYTES // len(records))
     with RawClient(address) as client, WireClient(address) as wire:

@@ -73,7 +73,7 @@ OnMessage = Callable[["Lane", int, AnyMessage, Frame], object]
 OnLane = Callable[["Lane"], object]
 OnClosed = Callable[["Lane", str], object]
 
-# How often a retired lane checks whether its last answers have come.
+# How many times a retired lane checks whether its last answers have come, and the pause between two checks.
 # The checks are counted, not timed: a process that was not scheduled for a while has not read its sockets either.
 LAST_LOOKS, LAST_LOOK_S = 100, 0.002
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 # The most batches and bytes of producers that wait. A Gateway sends less, unless its requests time out.
 WAITING_MAX, BYTES_MAX = 10_000, 128 * 1024 * 1024
-# How long after its time-out a batch's schemas are still checked. By then its producer has given it up.
+# How long after its time-out a batch's schemas are still checked. After that, its producer has given it up.
 LATE_S = 5.0
 
 

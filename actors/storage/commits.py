@@ -13,7 +13,8 @@ from logeion.log.log import Log
 
 from ..runtime.loop.actor_scope import ignore
 
-# How often the high watermark of a busy log advances in a period. Below that, a timer costs more than it saves.
+# The minimum number of times that the high watermark of a busy log advances in a period.
+# Below that, a timer costs more than it saves.
 BUSY_STEPS: Final = 5
 PERIOD_S: Final = 0.5
 

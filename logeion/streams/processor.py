@@ -167,7 +167,7 @@ class Processor:
     ) -> Lookup[K, V]:
         """The newest value of each key of ``topic``, in the task's partition or ``everywhere``. A tombstone deletes.
 
-        With ``history``, a look-up gets the value at the time of its record, which may be ``history`` ms behind
+        With ``history``, a look-up gets the value at the time of its record, which may be up to ``history`` ms behind
         stream time. ``time`` gives the time from which a value holds; default: its timestamp.
 
         A table that is ``everywhere`` is loaded first, and then follows the topic regardless of time.

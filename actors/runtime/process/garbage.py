@@ -22,8 +22,8 @@ YOUNG = 5_000
 MIDDLE = 2
 # The same for a full collection.
 OLD, NEVER = 10, 2**30
-# A full collection is due after a growth by ``BLOCKS_MIN`` blocks, and by this share of what the process has allocated
-# itself.
+# A full collection is due after a growth by ``BLOCKS_MIN`` blocks, and by the share ``GROWTH`` of what the process has
+# allocated itself.
 BLOCKS_MIN, GROWTH = 2_000, 0.25
 # The share of the time that full collections may take.
 TIME_SHARE = 0.0005
