@@ -43,6 +43,8 @@ class Subscribers:
         self._packing: set[Lane] = set()
         # Subscribers that know more than this controller: their request, and the offset from which they want to follow.
         self._early: dict[Lane, tuple[int, int]] = {}
+        # The message that is being broadcast, and at most one more for each lane that closes meanwhile.
+        self._unsent: deque[Committed] = deque()
         self._recent: deque[Commit] = deque()
         self._kept = 0
         self._end = 0
@@ -89,6 +91,14 @@ class Subscribers:
         )
 
     def _broadcast(self, message: Committed) -> None:
+        """Sending may close an observer's lane. The report of that waits until all subscribers have this message."""
+        self._unsent.append(message)
+        if len(self._unsent) == 1:
+            while self._unsent:
+                self._send_to_all(self._unsent[0])
+                self._unsent.popleft()
+
+    def _send_to_all(self, message: Committed) -> None:
         for lane in list(self._lanes):
             if lane.congested:
                 # A subscriber that does not read its lane dials again once it does, and asks for what it lacks.

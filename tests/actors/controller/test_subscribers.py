@@ -228,3 +228,18 @@ def test_what_was_told_before_the_disk_was_full_is_not_told_again() -> None:
     log.end = 3
     log.subscribers.publish_commit(known)
     assert follower.applied == other.applied == 3
+
+
+def test_the_report_of_a_lane_that_closes_during_a_commit_does_not_overtake_that_commit() -> None:
+    log, observer, gateway = Log(), Mock(applied=0, congested=True), Mock(applied=0, congested=False)
+
+    def on_closed(reason: str) -> None:
+        log.subscribers.unsubscribe(observer)
+        log.subscribers.report_lost_lane()
+
+    observer.close = on_closed
+    log.follow(observer)
+    log.follow(gateway)
+    log.commit()
+    sent = [call.args[0] for call in gateway.tell.call_args_list]
+    assert [(message.offset, message.lane_lost) for message in sent] == [(0, False), (1, True)]
