@@ -52,7 +52,7 @@ _SCALARS: dict[Any, str] = {
     Decimal: "type({0}) is Decimal and {0}.is_finite()",
     time: "type({0}) is time and {0}.tzinfo is None",
     timedelta: "type({0}) is timedelta and -99999 < {0}.days < 99999",
-    datetime: "type(x := {0}) is datetime and (x.tzinfo is UTC or _has_usual_zone(x))",
+    datetime: "type(x := {0}) is datetime and (x.tzinfo is UTC or _has_json_safe_timezone(x))",
 }
 # The test of an item -> a faster test of a list, which may raise an error. ``convert`` takes a Decimal as a float, but
 # the sum does not. It gets a Struct because msgspec analyses any other type at each call.
@@ -219,7 +219,7 @@ class _Tests:
         if key is str and self._writer == "pydantic":
             of_keys = f"''.join({value}).isprintable()"  # pydantic replaces a surrogate in a key
         elif key is str and self._writer != "avro":
-            values = f"_values_of({value})"
+            values = f"_values_of_str_keyed_dict({value})"
             return f"{values} is not None" if of_item == "True" else self._all_items_test(values, of_item, is_list=True)
         elif key in (Any, str, int, UUID, date) or (isinstance(key, enum.EnumType) and issubclass(key, str)):
             of_keys = self._all_items_test(value, self.build_test_expression(key, "item"))
