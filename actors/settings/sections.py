@@ -36,8 +36,8 @@ class NodeSection(Section, frozen=True, kw_only=True):
     """Accepted for older files; has no effect."""
     hung_ms: Milliseconds = 2_000
     """A node agent or Supervisor that is silent for this long and uses no CPU is killed and restarted. One that
-    computes, or waits for a disk, gets ten times as long. 0: never, which suits a debugger. Waiting for a CPU does not
-    count, nor does the time in which the whole machine was suspended."""
+    computes gets ten times as long. 0: never, which suits a debugger. Waiting for a CPU or a disk does not count,
+    nor does the time in which the whole machine was suspended."""
     disk_hung_ms: Milliseconds = 4_000
     """If a small sync takes longer than this, the node lets other nodes lead. It tries four syncs in that time. 0:
     never. A single node and the only voter ignore it."""
