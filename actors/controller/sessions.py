@@ -27,7 +27,8 @@ class Sessions:
 
     def __init__(self, session_s: float) -> None:
         self.session_s = session_s
-        # The slack of this controller's voter (``Voter.timeout_slack_s``). A heartbeat may wait for a CPU at each of two hops.
+        # The slack of this controller's voter (``Voter.timeout_slack_s``). A heartbeat may wait for a CPU at each of
+        # two hops.
         self.slack_s: float = 0.0
         self._heard: dict[int, float] = {}
         self._gone: set[int] = set()

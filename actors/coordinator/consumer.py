@@ -6,7 +6,7 @@ given to its new owner only when the old owner has reported that it gave the par
 
 A group rebalances in these steps, while its members go on consuming the partitions that they keep:
 
-1. Members, subscriptions or topics change. ``_compute_target_assignment`` raises the group epoch, and runs the assignor.
+1. Members, subscriptions or topics change. ``_compute_target_assignment`` raises the group epoch and runs the assignor.
 2. At a member's next heartbeat, ``_reconcile`` revokes the partitions that are not in the member's target. The member
    must report within its rebalance timeout that it has released them, or it is removed.
 3. Then ``advance_member_epoch`` raises the member's epoch. Each heartbeat gives it the free partitions of its target.

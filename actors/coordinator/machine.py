@@ -1,8 +1,8 @@
 """One group, whichever protocol its members speak: the coordinator's machine. Pure.
 
 ``handle(token, request, now, fresh_id) -> Step`` and ``elapsed(now) -> Step`` while it serves, ``replay(record)`` while
-it loads (then ``on_loaded(now)``). See ``Step`` for what the shell must do: append the records atomically, and answer in
-order, only after every record made before them is committed.
+it loads (then ``on_loaded(now)``). See ``Step`` for what the shell must do: append the records atomically, and answer
+in order, only after every record made before them is committed.
 """
 
 from __future__ import annotations

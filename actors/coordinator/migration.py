@@ -26,7 +26,8 @@ from .step import Known, Now, Step, Token
 def upgrade_to_consumer_group(classic: ClassicGroup, known: Known, now: Now, step: Step) -> ConsumerGroup:
     """The consumer group of the same members. Raises ``ValueError`` with the reason if there cannot be one.
 
-    The caller adds the first member of the consumer protocol, and answers the requests in ``parked_sync_tokens`` and ``parked_join_requests``.
+    The caller adds the first member of the consumer protocol, and answers the requests in ``parked_sync_tokens`` and
+    ``parked_join_requests``.
     """
     if classic.protocol_type != PROTOCOL_TYPE:
         raise ValueError(f"the members have protocol type {classic.protocol_type!r}, not that of consumers")

@@ -170,7 +170,7 @@ class HostPort:
         return True
 
     def hold_until_actor_listens(self, arrival: _Arrival) -> bool:
-        """Keep this connection until its actor listens; ``route_to_actor`` tries again. False if the wait has been too long."""
+        """Keep this connection until its actor listens; ``route_to_actor`` tries again. False if it waited too long."""
         now = self.loop.time()
         if now >= self._waiting.setdefault(arrival, now + HOLD_S):
             return False

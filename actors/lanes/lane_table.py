@@ -112,7 +112,7 @@ class LaneTable:
         on_message: OnMessage | None = None,
         on_closed: OnClosed | None = None,
     ) -> Lane:
-        """A lane to the actor of another host to which this fresh connection leads. Raises as ``open_lane_on_socket`` does.
+        """A lane over this fresh connection to an actor of another host. Raises as ``open_lane_on_socket`` does.
 
         Only that host's Node knows in which process the actor runs, so this dial goes by its port. If there is a
         connection with that process already, the lane is opened there, and the new connection is closed.

@@ -68,7 +68,7 @@ class Dialled(Protocol):
 
 
 Receive = Callable[["Multiplexer", int, Hello], bool]
-"""(multiplexer, number of the lane that the peer opens, its Hello): calls ``register_lane``; False without such a listener."""
+"""(multiplexer, number of the peer's new lane, its Hello): calls ``register_lane``; False if nobody listens."""
 
 
 class Multiplexer:
@@ -138,7 +138,10 @@ class Multiplexer:
     # Lanes
 
     def open_lane(self, hello: Hello, dialled: Dialled) -> int:
-        """Open a further lane to the listener ``hello.to``: its number. Only where ``shared``, and not ``is_out_of_lane_numbers``."""
+        """Open a further lane to the listener ``hello.to``, and return its number.
+
+        Call it only if ``shared`` and not ``is_out_of_lane_numbers``.
+        """
         self._ours += 2
         self._expect_hello(self._ours, dialled)
         self.send_control_message(self._ours, hello)
@@ -191,8 +194,8 @@ class Multiplexer:
     def try_add_to_bundle(self, lane: int, number: int, message: Message, payload: bytes | Sequence[Buffer]) -> bool:
         """Put the message, with a copy of its payload, into the ``Bundle`` that leaves after this turn of the loop.
 
-        ``number`` is as in ``Carried.receive_message``. False: the message needs a frame of its own. Such frames take turns on a
-        connection that is behind, so that large ones hold back no other partition.
+        ``number`` is as in ``Carried.receive_message``. False: the message needs a frame of its own. Such frames take
+        turns on a connection that is behind, so that large ones hold back no other partition.
         """
         if type(message) not in self._bundled or not self.shared or self._stream.waiting or self._order.waiting:
             return False

@@ -366,7 +366,7 @@ class MetadataImage:
                 self.last_removed_tier = record
 
     def put_partition(self, state: PartitionChanged) -> PartitionChanged | None:
-        """``apply`` without ``intern_replica_lists``, which takes most of the time. Returns the partition's state before."""
+        """``apply`` without ``intern_replica_lists``, which takes most of the time. Returns the previous state."""
         self.version += 1
         topic = self.topics.get(state.topic_id)
         if topic is None:

@@ -99,9 +99,9 @@ class LeaderService:
 
     ``slice`` None is a partition with one replica. ``propose`` asks the controller for another ISR. ``fatal`` is told
     the ``StorageError`` after which this replica must end. ``syncs`` is what the logs of one process share. Raises
-    ``StorageError``. ``early`` has listened at the path already; its messages come by ``adopt_early_messages``. ``on_full`` is
-    called for each batch that finds no room on the disk, if all followers in the ISR have room. ``topic`` is the name
-    from which the subjects of schemas are made.
+    ``StorageError``. ``early`` has listened at the path already; its messages come by ``adopt_early_messages``.
+    ``on_full`` is called for each batch that finds no room on the disk, if all followers in the ISR have room.
+    ``topic`` is the name from which the subjects of schemas are made.
     """
 
     def __init__(

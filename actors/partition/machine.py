@@ -7,9 +7,10 @@ A batch is acknowledged in these steps:
 
 1. ``admit_batches`` checks all waiting batches, and returns one ``Write`` for them.
 2. ``on_written`` sends the new batches to the followers, and requests a ``Sync`` if the topic has flush=ack.
-3. ``on_synced`` raises the leader's *durable end*: the synced end with flush=ack, else the written end. ``on_follower_fetch`` and
-   ``on_follower_persisted`` raise a follower's durable end.
-4. After each of these results ``_commit_and_acknowledge`` advances the high watermark, and answers the batches that are done.
+3. ``on_synced`` raises the leader's *durable end*: the synced end with flush=ack, else the written end.
+   ``on_follower_fetch`` and ``on_follower_persisted`` raise a follower's durable end.
+4. After each of these results ``_commit_and_acknowledge`` advances the high watermark, and answers the batches that are
+   done.
 
 The ISR is the set of in-sync replicas. The *committed* ISR is the one that the controller has confirmed. The *maximal*
 ISR also has the members of a pending proposal. A *lane* is a connection between two actors. A *slice* is this
@@ -428,8 +429,8 @@ class Machine:
     def trim_target(self, offset: int) -> int:
         """Where DeleteRecords may move the log's start: -1 is the watermark (KIP-107).
 
-        Raises OffsetOutOfRangeError beyond the watermark, but what ``latest_offset`` raises if the leader before this one may
-        have acknowledged the records in between.
+        Raises OffsetOutOfRangeError beyond the watermark, but what ``latest_offset`` raises if the leader before this
+        one may have acknowledged the records in between.
         """
         watermark = self.offsets.high_watermark
         if offset == -1 or watermark < offset <= self.offsets.epoch_start:

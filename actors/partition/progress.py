@@ -116,7 +116,10 @@ class FollowerTracker:
     # Fetches --------------------------------------------------------------------------------------------------------
 
     def on_follower_fetch(self, effects: list[Effect], lane: Hashable, fetch: FetchLog, now: float) -> Follower | None:
-        """See ``Machine.on_follower_fetch``. Returns the follower if its log agrees with the leader's: ``serve_fetch`` must follow."""
+        """See ``Machine.on_follower_fetch``.
+
+        Returns the follower if its log agrees with the leader's. Then ``serve_fetch`` must follow.
+        """
         code = self._fetch_error_code(fetch)
         if code:
             effects.append(Tell(lane, self._fetch_response_header(code=code)))

@@ -39,7 +39,7 @@ class Publisher:
         # The lanes with a standing watch, and how many notices each still gets.
         self._watchers: dict[Lane, int] = {}
         self._one_gateway = system.config.node.gateways <= 1
-        # Whether the state file is marked as outdated. ``write_deferred_state`` must then follow each change of the lanes.
+        # Whether the state file is marked as outdated. ``write_deferred_state`` must then follow each lane change.
         self.deferred: bool = False
         # Whether a watch has ended since the last ring for a state. Its gateway may not know that yet.
         self._watch_ended = False

@@ -61,7 +61,7 @@ def make_read_handler(look_up: LookUp) -> Handler:
 
 
 def make_id_lookup_handler(look_up: LookUp) -> Handler:
-    """``make_read_handler`` for an id or a GUID. Its schema never changes, so a copy that has it need not ask the writer."""
+    """``make_read_handler`` for an id or a GUID. Schemas never change, so a copy with it need not ask the writer."""
 
     def handler(registry: Registry, call: Call) -> Awaitable[Any]:
         store = registry.replica.store

@@ -65,7 +65,7 @@ class Readers:
 
 def follower_log_state(log: Log, epoch: int) -> Advanced:
     """The state of a follower's log. Raises ``StorageError``."""
-    # ``Watermark.file_position`` would make the log remember the end of each batch, also after the last reader has left.
+    # ``Watermark.file_position`` would make the log remember the end of each batch, even without readers.
     segment, position = log.position_of(log.high_watermark)
     unstable = log.last_stable_offset < log.high_watermark
     stable_segment, stable_position = log.watermark.stable_position() if unstable else (-1, -1)

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-# Seconds between two calls of ``age_and_expire``, and the number of calls after which a producer's refusals are forgotten.
+# Seconds between calls of ``age_and_expire``, and the number of calls after which a producer's refusals are forgotten.
 # Calls are counted, not time: while this process is paused, nothing is forgotten.
 AGE_S = 1.0
 AGES = 5

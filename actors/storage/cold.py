@@ -27,8 +27,8 @@ Range = TypeVar("Range", bound=ByteRange | FileRange)
 
 
 class ColdReads:
-    """The threads for cold reads, shared by all readers of a process. Each ``load_into_page_cache`` has one piece under way at a time,
-    so that the readers take turns."""
+    """The threads for cold reads, shared by all readers of a process. Each ``load_into_page_cache`` has one piece under
+    way at a time, so that the readers take turns."""
 
     def __init__(self, system: System) -> None:
         self._system = system

@@ -17,7 +17,7 @@ PLENTY, PLENTY_S = 8 * 1024**3, 0.5
 
 
 class Room:
-    """The free space on one log's disk, as ``measure_free_space`` last found it. The amounts are bytes, and may be negative."""
+    """The free bytes on one log's disk, as ``measure_free_space`` last found them. The amounts may be negative."""
 
     __slots__ = ("_cause", "_directory", "_free", "_had_plenty", "_headroom", "_system", "_time")
 

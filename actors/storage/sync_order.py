@@ -54,7 +54,7 @@ class SyncOrder(Generic[T]):
 
     @property
     def deadline(self) -> float | None:
-        """When ``start_next_turn`` has something to take although a turn is under way; None if another event comes first."""
+        """When ``start_next_turn`` has work although a turn is under way; None if another event comes first."""
         if not self.under_way or len(self.under_way) == self._threads:
             return None
         if not self.waiting and not any(turn.left for turn in self.under_way):

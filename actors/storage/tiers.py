@@ -38,7 +38,7 @@ SEGMENTS_MAX = 64
 
 
 class Tiers:
-    """The link for one leader epoch, tier id and history of a log. ``changed`` is called when ``report_local_tier`` is due."""
+    """The link for one leader epoch, tier id and log history. ``changed`` signals that ``report_local_tier`` is due."""
 
     def __init__(
         self, of: Log, system: System, run_dir: Path, slice: Slice, *, leads: bool, changed: Callable[[], object]

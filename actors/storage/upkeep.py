@@ -108,7 +108,7 @@ class Upkeep:
         self._write_snapshots()
 
     def close_files_if_idle(self) -> bool:
-        """Close the log's files and stop its timers. Returns False if the log is in use; see ``Log.close_files_if_idle``."""
+        """Close the log's files and stop its timers. False if the log is in use; see ``Log.close_files_if_idle``."""
         if self.jobs.busy:
             return False
         self._write_snapshots()

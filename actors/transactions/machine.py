@@ -89,7 +89,7 @@ class TransactionMachine:
     """
 
     def __init__(self, settings: TransactionsSection, end: int, epoch: int) -> None:
-        """The log is committed up to its ``end``; ``load_transaction`` gets its content. ``epoch`` is the coordinator's."""
+        """The log is committed to ``end``; ``load_transaction`` gets its content. ``epoch`` is the coordinator's."""
         self._epoch = epoch
         self.settings: TransactionsSection = settings
         self.transactions: dict[str, Transaction] = {}

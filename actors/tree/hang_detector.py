@@ -45,8 +45,8 @@ def _may_be_working(had: RunTime, now: float, look: Look, most_s: float) -> bool
 
 
 class HangDetector:
-    """The watch over one process. At ``due`` the process is to be asked for a sign of life, or checked by ``check_for_hang`` if
-    it owes one."""
+    """The watch over one process. At ``due`` the process is to be asked for a sign of life, or checked by
+    ``check_for_hang`` if it owes one."""
 
     def __init__(self, hung_s: float, now: float) -> None:
         self._hung_s = hung_s

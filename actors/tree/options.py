@@ -132,7 +132,8 @@ def check_directory_layout(options: Options, directory: Path, nodes: int, there:
     raise StartError(
         f"{directory} holds the data of {'a single node' if there == 1 else f'{there} nodes'}",
         f"{options.format_command_line(nodes, data=beside)} (a new {'node' if nodes == 1 else 'cluster'} beside it), "
-        f"{options.format_command_line(there)} (the existing data), or {options.format_command_line(nodes, fresh=True)} (erases the data)",
+        f"{options.format_command_line(there)} (the existing data), "
+        f"or {options.format_command_line(nodes, fresh=True)} (erases the data)",
     )
 
 

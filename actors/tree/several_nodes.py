@@ -196,7 +196,8 @@ def _read_nodes_file(directory: Path, count: int, options: Options) -> Known:
     if count < known.nodes:
         raise StartError(
             f"{directory} holds the data of {known.nodes} nodes",
-            f"{options.format_command_line(known.nodes)}, or {options.format_command_line(count, fresh=True)}, which erases the data",
+            f"{options.format_command_line(known.nodes)}, "
+            f"or {options.format_command_line(count, fresh=True)}, which erases the data",
         )
     return known
 

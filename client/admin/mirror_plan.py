@@ -159,7 +159,8 @@ def _topic_warnings(
     unnamed = topics.keys() - set(definition.topics)
     if own := {pattern: names for pattern in rules.PLATFORMS_TOPICS if (names := filter_names(unnamed, pattern))}:
         yield (
-            f"the source's platform may keep writing its own topics ({format_first_names(set().union(*own.values()))}), and promote "
+            "the source's platform may keep writing its own topics "
+            f"({format_first_names(set().union(*own.values()))}), and promote "
             f"then refuses: add {' '.join(f'--exclude {pattern!r}' for pattern in own)}"
         )
     found: dict[str, list[str]] = {}
@@ -233,7 +234,8 @@ async def _plan_groups(plan: Plan, source: Cluster, topics: Mapping[str, TopicSt
         plan.warnings.append("the source has no groups, or the mirror's user lacks the Describe permission on them")
     if names := [group.group for group in groups if group.kind.lower() == "streams"]:
         plan.warnings.append(
-            f"Logeion has no Streams groups: start these programs here with group.protocol=classic ({format_first_names(names)})"
+            "Logeion has no Streams groups: start these programs here with group.protocol=classic "
+            f"({format_first_names(names)})"
         )
 
 

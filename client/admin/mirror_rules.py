@@ -276,7 +276,10 @@ def wanted_acls(theirs: set[Acl], ours: set[Acl], handed: set[Acl], topics: Coll
 
 def format_unselected_note(mirror: str, topics: Collection[str]) -> str:
     """Says what becomes of the copies of a deleted mirror that its successor does not select."""
-    return f"topics of an earlier mirror stay read-only, until a later mirror named {mirror} selects them ({format_first_names(topics)})"
+    return (
+        f"topics of an earlier mirror stay read-only, until a later mirror named {mirror} selects them "
+        f"({format_first_names(topics)})"
+    )
 
 
 def format_first_names(names: Collection[str], most: int = 5) -> str:

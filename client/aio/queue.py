@@ -56,7 +56,7 @@ class Queue(Generic[K, V]):
         left: OpenClients | None = None,
         run: Run | None = None,
     ) -> None:
-        """Use ``Client.queue``. ``settings`` are already ``validate_settings``. Raises ConfigError."""
+        """Use ``Client.queue``. ``settings`` are already validated. Raises ConfigError."""
         self._cluster, self._group, self._open_clients = cluster, group, left
         self._topics: dict[str, Topic[K, V]] = {topic.name: topic for topic in to_topic_objects(topics)}
         self._worker = Worker(cluster, group, list(self._topics), settings)

@@ -186,7 +186,8 @@ class Background:
     def _shut_down_after_thread(self, last: threading.Thread) -> None:
         """Waits for the end of thread ``last``, then closes all clients and stops the loop.
 
-        For a ``skips_exit_handlers`` process: Python calls no exit handlers there, and this loop's thread would keep it alive.
+        For a ``skips_exit_handlers`` process: Python calls no exit handlers there, and this loop's thread would keep it
+        alive.
         """
         last.join()
         _close_clients_at_exit()

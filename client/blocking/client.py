@@ -60,7 +60,7 @@ class Client:
         """Connects to ``bootstrap``; see ``connect``. Raises ConfigError, ConnectError."""
         self._background = get_background_loop()
         self._cluster = build_cluster(bootstrap, config, settings)
-        # Weak: ``background.register_open_client`` keeps started consumers and producers alive, and the others need no closing.
+        # Weak: ``background.register_open_client`` keeps started consumers and producers alive; others need no close.
         self._made: weakref.WeakSet[Producer | Consumer[Any, Any] | Queue[Any, Any]] = weakref.WeakSet()
         self._closed = False
         try:

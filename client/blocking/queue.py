@@ -45,7 +45,7 @@ class Queue(Generic[K, V]):
     def __init__(
         self, cluster: Cluster, background: Background, topics: Sequence[Any], group: str, settings: Mapping[str, Any]
     ) -> None:
-        """Use ``Client.queue``. ``settings`` are already ``validate_settings``. Raises ConfigError."""
+        """Use ``Client.queue``. ``settings`` are already validated. Raises ConfigError."""
 
         async def create_core_queue() -> Core[K, V]:
             return Core(cluster, topics, group, settings, run=background.run)

@@ -111,7 +111,7 @@ class ClassicMembership:
         )
 
     def on_join_response(self, answer: apis.JoinGroupResponse) -> bool:
-        """Handles the answer to a join. True: sync next; False: join again. Raises KafkaError (see ``on_coordinator_error``)."""
+        """Returns True to sync next, or False to join again. Raises KafkaError (see ``on_coordinator_error``)."""
         if answer.error_code:
             if errors.for_code(answer.error_code) is errors.MemberIdRequiredError:
                 self.member_id = answer.member_id
@@ -126,7 +126,7 @@ class ClassicMembership:
         return True
 
     def topics_to_assign(self, answer: apis.JoinGroupResponse) -> set[str]:
-        """The topics whose partition counts ``build_sync_request`` needs: all members' topics for the group's leader, else none."""
+        """The topics whose partition counts ``build_sync_request`` needs: all members' for the leader, else none."""
         if not self.leader:
             return set()
         return {topic for member in self._decode_subscriptions(answer).values() for topic in member.topics}
@@ -170,7 +170,7 @@ class ClassicMembership:
         return Change(revoked, added, self.cooperative and bool(revoked))
 
     def build_heartbeat_request(self) -> apis.HeartbeatRequest:
-        """The heartbeat, to be sent at every interval while stable. Pass an error in its answer to ``on_coordinator_error``."""
+        """The heartbeat for each interval while stable. Pass an error in its response to ``on_coordinator_error``."""
         return apis.HeartbeatRequest(
             group_id=self.group,
             generation_id=self.generation,

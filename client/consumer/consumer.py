@@ -173,7 +173,7 @@ class Consumer:
         return self._set_position(Position(tp, offset, stop_at if self.ends is None else self.ends.get(tp, 0), epoch))
 
     def seek(self, tp: TopicPartition, offset: int) -> Position:
-        """Internal: ``assign_at_offset``, at an offset that the program has chosen. Everything before it counts as finished."""
+        """Internal: ``assign_at_offset``, at the program's own offset. Everything before it counts as finished."""
         # Records handed out before the seek belong to the old Position, so finishing them does not affect the new one.
         before = self._positions.get(tp)
         position = self.place(tp, offset)

@@ -29,7 +29,10 @@ class Asked(NamedTuple):
 
 
 class FetchSession:
-    """The client's side of a session. Call ``build_request_fields``, send the request, then call ``on_response`` or ``reset``."""
+    """The client's side of a session.
+
+    Call ``build_request_fields``, send the request, then call ``on_response`` or ``reset``.
+    """
 
     def __init__(self) -> None:
         self.session_id: int = 0

@@ -62,7 +62,7 @@ class Handout(Generic[K, V]):
         self._chunks: deque[Chunk] = deque()
         self._in_use: set[Position] = set()  # the positions whose records the program is working on
         self._ends_drops = 0  # the consumer's ``drops`` when ``ends`` was last made anew
-        self.ends: Ends = {}  # as of the last batch or ``mark_records_finished``; each batch gets a copy for its ``commit``
+        self.ends: Ends = {}  # as of the last batch or ``mark_records_finished``; each batch has a copy for ``commit``
         self.tracks: bool = group is not None  # whether finished records can be committed
         self.lacking: SchemaNeededError | None = None  # why the next record cannot be read yet
         self.dead: tuple[Position, DecodeError] | None = None  # the dead letter to send before the next record

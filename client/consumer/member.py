@@ -294,7 +294,7 @@ class Member(abc.ABC):
 
     @staticmethod
     def on_external_commit(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
-        """Tells the group's members in this process of committed offsets, so that ``offsets_to_recommit`` repeats them."""
+        """Tells the group's members in this process of committed offsets, which ``offsets_to_recommit`` repeats."""
         for member in _find_members(cluster, group):
             for tp, offset in offsets.items():
                 if (position := member._consumer.at(tp)) is not None:

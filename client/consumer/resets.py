@@ -93,7 +93,8 @@ class Resets:
                 if partition.error_code:
                     error = add_missing_permission(
                         for_code(partition.error_code)(
-                            f"{_format_partition(position.tp)}: the leader cannot compare its log with the records that were read"
+                            f"{_format_partition(position.tp)}: "
+                            "the leader cannot compare its log with the records that were read"
                         ),
                         "READ",
                         topic=position.tp.topic,
@@ -111,7 +112,10 @@ class Resets:
         if position.validate_against_leader(end):
             return
         tp, read = position.tp, position.next_record
-        reason = f"{_format_partition(tp)}: the leader of epoch {position.leader_epoch} lacks records read before offset {read}"
+        reason = (
+            f"{_format_partition(tp)}: the leader of epoch {position.leader_epoch} "
+            f"lacks records read before offset {read}"
+        )
         reason += f": its log differs from offset {end} on" if end >= 0 else ""
         if self._policy == "none":
             position.error = OffsetOutOfRangeError(reason)
@@ -151,7 +155,8 @@ class Resets:
             stop_at = _clamp_stop_offset(stop_at, offset)
         missed = offset - position.next_fetch
         reason = (
-            f"{_format_partition(tp)}: retention or a trim has deleted the records before offset {first}, so the consumer misses "
+            f"{_format_partition(tp)}: retention or a trim has deleted the records before offset {first}, "
+            "so the consumer misses "
             f"{missed} offset{'' if missed == 1 else 's'} from {position.next_fetch} on"
         )
         self._queue_reset(position, Position(tp, offset, stop_at), reason)

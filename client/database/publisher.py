@@ -194,7 +194,10 @@ class Publisher:
     def _publish(self, batch: Sequence[Event], topics: dict[str, TopicInfo], now: int) -> BaseException | None:
         """Publishes and deletes all events, or returns the reason why one of them or its topic is refused."""
         ids = [event.event_id for event in batch]
-        select = f"SELECT event_id, event_key, event_value, headers FROM logeion_outbox WHERE event_id IN ({placeholders(ids)})"
+        select = (
+            "SELECT event_id, event_key, event_value, headers FROM logeion_outbox "
+            f"WHERE event_id IN ({placeholders(ids)})"
+        )
         contents = {event_id: parts for event_id, *parts in self._sql.run(select, *ids)}
         try:
             with self._producer.transaction():
@@ -245,7 +248,10 @@ class Publisher:
         """Leaves the events in the outbox, and keeps the later ones with the same value in ``column`` behind them."""
         now, first, ids = now_ms(), events[0], [event.event_id for event in events]
         wait_ms = min(max(now - first.saved_ms, 1000), RETRY_MAX_MS)
-        hold = f"UPDATE {self._sql.table_with_event_id_hint('logeion_outbox')} SET error = ?, blocks = {column}, retry_ms = ?"
+        hold = (
+            f"UPDATE {self._sql.table_with_event_id_hint('logeion_outbox')} "
+            f"SET error = ?, blocks = {column}, retry_ms = ?"
+        )
         self._sql.run(f"{hold} WHERE event_id IN ({placeholders(ids)})", reason[:2000], now + wait_ms, *ids)
         log.error(
             "row %d of logeion_outbox%s cannot be published to %r. Later events of its %s wait. Next try in %d s: %s",

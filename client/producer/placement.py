@@ -15,8 +15,8 @@ PARTITIONERS: dict[str, Partitioner] = {"murmur2": by_murmur2, "crc32": partitio
 class Placement:
     """A producer's choice of partitions.
 
-    ``counts`` holds the number of partitions of each topic that was passed to ``track_topic``. It follows metadata, so that
-    partitions that are added later are used, too.
+    ``counts`` holds the number of partitions of each topic that was passed to ``track_topic``. It follows metadata, so
+    that partitions that are added later are used, too.
     """
 
     def __init__(self, metadata: Metadata, partitioner: str | Partitioner, sticky: Sticky | None = None) -> None:

@@ -14,7 +14,7 @@ OVERDUE_MAX = 100
 
 
 class RunningJobs:
-    """Any thread may call ``add``, ``len`` and ``jobs_past_timeout``. Only the client's loop calls the other methods."""
+    """Any thread may call ``add``, ``len`` and ``jobs_past_timeout``. Only the client's loop calls the rest."""
 
     def __init__(self, max_jobs: int, timeout_s: float) -> None:
         self.overdue_max: int = max(OVERDUE_MAX, max_jobs)

@@ -39,7 +39,7 @@ CLOSE_S, LEAVE_S = 5.0, 2.0
 
 
 class Worker:
-    """One member of a share group, with its locks. All methods but ``queue_call_threadsafe`` run in the client's event loop."""
+    """A share group's member, with its locks. All methods but ``queue_call_threadsafe`` run in the client's loop."""
 
     def __init__(self, cluster: Cluster, group: str, topics: Sequence[str], settings: Mapping[str, Any]) -> None:
         """``settings`` are already ``validate_settings``. Raises ConfigError."""

@@ -25,7 +25,7 @@ Wanted = tuple[SchemaCodec, int | str]
 
 
 class SchemaNeededError(Exception):
-    """A record names a schema that is not fetched yet. The record is not bad: ``Readers.fetch_schema``, and read it again."""
+    """A record names a schema that is not fetched yet. Call ``Readers.fetch_schema``, and read the record again."""
 
     @property
     def codec_and_schema_id(self) -> Wanted:

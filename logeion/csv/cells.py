@@ -86,7 +86,8 @@ class Cells:
         if self._latest is not None:
             day, text = self._latest
             notes.append(
-                f"years of two digits are read as {FIRST_YEAR} to {FIRST_YEAR + 99}, so {format_cell_preview(text)} is {day}; "
+                f"years of two digits are read as {FIRST_YEAR} to {FIRST_YEAR + 99}, "
+                f"so {format_cell_preview(text)} is {day}; "
                 "--first-year 1930 would read them as 1930 to 2029"
             )
         if self._truncated:
@@ -94,7 +95,7 @@ class Cells:
         return notes
 
     def convert_column(self, kind: CellType, column: str, cells: Sequence[str]) -> list[Any]:
-        """The values of many cells without line ends, as ``make_converter`` gives them, but faster. Raises CellError."""
+        """The values of many cells without line ends, as ``make_converter`` gives, but faster. Raises CellError."""
         text, mark = "\n".join(cells) + "\n", self.known.get("--decimal")
         if kind in ("integer", "number") and _INTEGERS.fullmatch(text):
             return list(map(int if kind == "integer" else Decimal, cells))
@@ -187,7 +188,8 @@ class Cells:
             self._marked.add(column)
         elif readings["."] != readings[","] and column not in self._borrowed:
             self._borrowed[column] = (
-                f"column {format_cell_preview(column)}: {format_cell_preview(text)} is read as {number}, by the decimal mark of another column; "
+                f"column {format_cell_preview(column)}: {format_cell_preview(text)} is read as {number}, "
+                "by the decimal mark of another column; "
                 f"if that is wrong, keep the column as text: --type '{column}=text'"
             )
         if abs(number.adjusted()) > 307:  # a reader of JSON would make it infinite, or zero

@@ -185,7 +185,8 @@ def _detect_header_row(rows: Rows, options: Options) -> int:
         figures = [cell for cell in cells if FIGURE.fullmatch(cell)]
         if figures and not (1 < len(figures) < len(cells) and all(map(_YEAR.fullmatch, figures))):
             raise CsvError(
-                f"row {header}, column {cells.index(figures[0]) + 1}: {format_cell_preview(figures[0])} is hardly a column's name",
+                f"row {header}, column {cells.index(figures[0]) + 1}: "
+                f"{format_cell_preview(figures[0])} is hardly a column's name",
                 choose.format(header),
             )
         if (rival := _find_alternative_header(rows, header)) is not None:
@@ -198,7 +199,8 @@ def _detect_header_row(rows: Rows, options: Options) -> int:
             column = _find_label_above_numbers(values, [rows[later].cells for later in below[at + 1 :]])
             if column is not None and rows[number].cells != cells:
                 raise CsvError(
-                    f"row {number}, column {column + 1}: {format_cell_preview(rows[number].cells[column])} stands above numbers, "
+                    f"row {number}, column {column + 1}: {format_cell_preview(rows[number].cells[column])} "
+                    "stands above numbers, "
                     "like a unit or a name",
                     f"--skip-row {number} leaves the row out, --header-row {number} makes it the header, "
                     f"and --header-row {header} keeps it as data",

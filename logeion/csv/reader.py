@@ -367,7 +367,8 @@ class Reader:
                 cells[name] = convert(cells[name])
             except CellError as cause:
                 error = CsvError(
-                    f"{row.where}, column {format_cell_preview(name)}: {format_cell_preview(cells[name])} {cause.args[0]}",
+                    f"{row.where}, column {format_cell_preview(name)}: "
+                    f"{format_cell_preview(cells[name])} {cause.args[0]}",
                     cause.args[1],
                 )
                 if not isinstance(cause, AmbiguousError):

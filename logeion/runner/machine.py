@@ -67,7 +67,7 @@ class Stop:
 
 @dataclass(frozen=True)
 class Clear:
-    """End what this instance has left in the cluster, and answer by ``on_cleanup_done``. It ``returns`` within the grace."""
+    """End what this instance left in the cluster; answer by ``on_cleanup_done``. It ``returns`` within the grace."""
 
     number: int
     returns: bool

@@ -1,8 +1,8 @@
 """A ``table_of`` that gives each key's value at the time of the record at hand. Pure.
 
-Format 1 of ``<processor>-history-of-<topic>-changelog``: a row's key is ``_version_key_prefix`` of the table's key, and then the time
-in eight big-endian bytes. Its value begins with DELETED or PRESENT. A later format must change the state's shape, which
-the checkpoint keeps: "a history" stands for format 1.
+Format 1 of ``<processor>-history-of-<topic>-changelog``: a row's key is ``_version_key_prefix`` of the table's key, and
+then the time in eight big-endian bytes. Its value begins with DELETED or PRESENT. A later format must change the
+state's shape, which the checkpoint keeps: "a history" stands for format 1.
 """
 
 from __future__ import annotations

@@ -65,8 +65,9 @@ class Failure(NamedTuple):
 class Machine:
     """Task ``partition`` of ``partitions``. ``store`` has its committed state, and ``checkpoint`` is from there.
 
-    Give it what has ``on_fetched`` and let it ``process_records_and_timers``. To commit: send ``outputs``, ``build_changelog_records`` and ``offsets`` in one
-    transaction, write ``changed_rows`` to the store, and call ``on_committed``. After an abort, make a new Machine.
+    Pass fetched records to ``on_fetched``, then call ``process_records_and_timers``. To commit: send ``outputs``,
+    ``build_changelog_records`` and ``offsets`` in one transaction, write ``changed_rows`` to the store, and call
+    ``on_committed``. After an abort, make a new Machine.
     """
 
     def __init__(

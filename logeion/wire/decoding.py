@@ -100,7 +100,7 @@ _HELPERS = {
 
 
 class _Writer:
-    """Writes the code that reads values. Call ``flush_fixed_fields`` before any line that uses ``p`` or a pending variable."""
+    """Writes the code that reads values. Call ``flush_fixed_fields`` before using ``p`` or a pending variable."""
 
     def __init__(self, source: FunctionSource, version: int, flexible: bool, short_strings: bool, steps: bool) -> None:
         self.short_strings = short_strings

@@ -38,7 +38,8 @@ class SaveSnapshot(msgspec.Struct, frozen=True, gc=False):
     """Store this snapshot durably before anything is deleted from the log.
 
     Then entries that end at or before ``start`` may be deleted. With ``reset`` the whole log is deleted, because it
-    does not continue the snapshot. After a crash in between, ``log.entries_matching_snapshot`` tells which entries to keep.
+    does not continue the snapshot. After a crash in between, ``log.entries_matching_snapshot`` tells which entries to
+    keep.
     """
 
     snapshot: Snapshot

@@ -204,7 +204,7 @@ class Voter:
         return self.is_majority(granted) and (is_new or granted.issuperset(everybody))
 
     def own_blank_vote(self) -> set[VoterId]:
-        """This voter as a set if it is blank, otherwise the empty set: its own part of ``blank`` in ``wins_election``."""
+        """A set of this voter if it is blank, else the empty set: its own part of ``blank`` in ``wins_election``."""
         return {self.me} if self.blank else set()
 
     def become_follower(self, term: int, leader: VoterId | None, now: float, *, heard: bool = False) -> Follower:

@@ -117,7 +117,8 @@ def _kafka_config_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row
             "advertised.listeners",
             "list",
             [
-                f"{listener.label}://{format_address(own.host, own.port) if listener is used else advertised_host_port(listener)}"
+                f"{listener.label}://"
+                f"{format_address(own.host, own.port) if listener is used else advertised_host_port(listener)}"
                 for listener in listeners
             ],
             None,

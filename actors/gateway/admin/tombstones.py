@@ -21,6 +21,7 @@ def tombstone_warnings(image: MetadataImage, node: int) -> list[str]:
                 if replica not in state.isr and (replica not in state.adding or replica in image.fenced):
                     missed.setdefault(replica, []).append(f"{topic}-{state.partition}")
     return [
-        f"tombstones in {format_first_names(names)} are kept beyond delete.retention.ms until node {replica} is in sync or replaced"
+        f"tombstones in {format_first_names(names)} are kept beyond delete.retention.ms "
+        f"until node {replica} is in sync or replaced"
         for replica, names in sorted(missed.items())
     ]

@@ -138,7 +138,7 @@ async def commit_and_wait_applied(
 async def commit_in_chunks(
     cluster: ClusterView, message: m.Message, lists: Sequence[str], expected: type[Results], deadline: Deadline
 ) -> tuple[Results, bool]:
-    """``call_controller_with_retry`` and ``wait_until_applied`` for a message whose fields ``lists`` hold independent items.
+    """``call_controller_with_retry`` and ``wait_until_applied``, where the fields ``lists`` hold independent items.
 
     Each piece has the whole time-out, because a client that does not wait still wants all items carried out.
     """
@@ -197,7 +197,7 @@ async def map_concurrently(items: Sequence[Item], work: Callable[[Item], Awaitab
 
 
 async def map_deduplicated(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
-    """``map_concurrently`` for work that only reads. Equal items share one result, so a large result takes its memory once."""
+    """``map_concurrently`` for work that only reads. Equal items share one result, which saves memory."""
     keys = [
         msgspec.msgpack.encode(item) if isinstance(item, msgspec.Struct) else item
         async for item in iter_yielding(items)

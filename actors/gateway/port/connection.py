@@ -164,7 +164,10 @@ QuickReader = Callable[[bytes, int, int, int], Any]
 
 
 class Direct:
-    """A handler without a task: ``call(exchange, request)`` ends in ``send_response(body)`` or ``finish_without_response()``, now or later."""
+    """A handler without a task.
+
+    ``call(exchange, request)`` ends in ``send_response(body)`` or ``finish_without_response()``, now or later.
+    """
 
     def __init__(
         self, call: Callable[[Exchange, Any], object], in_steps: AsyncHandler, read: QuickReader | None = None

@@ -14,7 +14,7 @@ from ...lanes.turn_ends import at_turn_end
 
 
 class Responder:
-    """A connection. This is a base class and no protocol, because compiled code then calls ``flush_responses`` directly."""
+    """A connection. It is a base class, not a protocol, so that compiled code calls ``flush_responses`` directly."""
 
     @abstractmethod
     def flush_responses(self) -> None:

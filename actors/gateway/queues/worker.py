@@ -17,7 +17,7 @@ from .sessions import PARTITIONS_MAX, ShareSession
 
 
 class Worker:
-    """One member of a share group at this gateway. ``refresh_served_partitions`` must be called before the attributes are read."""
+    """One member of a share group at this gateway. Call ``refresh_served_partitions`` before reading attributes."""
 
     def __init__(self, links: QueueLinks, session: ShareSession[Worker]) -> None:
         self.session = session

@@ -457,7 +457,7 @@ class _Reading:
         return True
 
     def _read_as_non_leader(self, name: str, route: Route, asked: AskedPartition, result: FetchedPartition) -> bool:
-        """``_read_partition`` for a partition that this node does not lead. Raises ``KafkaError`` unless a follower may serve."""
+        """``_read_partition`` where this node does not lead. Raises ``KafkaError`` unless a follower may serve."""
         call, topic = self.call, route.topic
         if (
             call.rack
@@ -508,7 +508,7 @@ class _Reading:
     def _read_from_follower(
         self, name: str, source: FetchSource, asked: AskedPartition, result: FetchedPartition
     ) -> bool:
-        """``_read_partition`` at a follower. A client that is ahead of the follower's high watermark is not told of it."""
+        """``_read_partition`` at a follower. A client ahead of the follower's high watermark is not told of it."""
         call, state = self.call, source.state
         if state is not None and asked.fetch_offset <= state.high_watermark:
             _set_result_offsets(result, state)

@@ -121,7 +121,7 @@ class FetchSession(Waiter):
 
 
 class Visit:
-    """One fetch: ``topics`` are the partitions to read, and ``finalize_response`` fits the response to the session, if any."""
+    """One fetch of the partitions in ``topics``. ``finalize_response`` fits the response to the session, if any."""
 
     __slots__ = ("_by_id", "_number", "_opens", "_session", "_sessions", "empty", "session_size", "topics")
 

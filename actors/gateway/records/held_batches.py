@@ -83,7 +83,8 @@ class HeldBatches(Generic[Work]):
         A leader that resigns also refuses batches that it has written but not yet answered, and it may lead again. So
         only a batch whose second copy the log would recognise is held for the next leader.
 
-        New batches are held from now on, until ``resume_sending``: the leader will refuse those behind this one as well.
+        New batches are held from now on, until ``resume_sending``: the leader will refuse those behind this one as
+        well.
         """
         self.up = False
         if self._sent.pop(held.number, None) is None:
@@ -110,7 +111,10 @@ class HeldBatches(Generic[Work]):
         return failed
 
     def on_leader_moved(self, now_ms: int) -> list[Held[Work]]:
-        """Another host leads: like ``on_leader_lost``, but held batches without a producer id fail too. Returns all that fail."""
+        """Another host leads: like ``on_leader_lost``, but held batches without a producer id fail too.
+
+        Returns all batches that fail.
+        """
         failed = self.on_leader_lost(now_ms)
         failed += [held for held in self._held.values() if not held.idempotent]
         for held in failed:

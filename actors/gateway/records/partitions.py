@@ -134,7 +134,7 @@ class Partitions:
         return self.topic_route(route.topic.topic_id, True) or Route(route.topic, route.traffic)
 
     def link_if_leader(self, route: Route, partition: int) -> Link | None:
-        """The link of a partition that this host leads by the image; None if ``leader_error_code`` has an error for it."""
+        """The link of a partition that this host leads by the image; None if ``leader_error_code`` has an error."""
         link = route.led.get(partition)
         if link is None:
             state = self.cluster.image.partition(route.topic.topic_id, partition)

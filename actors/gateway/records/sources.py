@@ -327,7 +327,8 @@ class FetchSource:
     def update_state(self, state: Advanced) -> None:
         """Take a state that the leader has sent, unless a newer one is known; then wake the waiters.
 
-        They are woken even if the state sent is the older one: ``refresh_from_state_file`` may have read the newer one, and wakes none.
+        They are woken even if the state sent is the older one: ``refresh_from_state_file`` may have read the newer one,
+        and wakes none.
         """
         known = self.state
         if known is None or not _is_newer_state(known, state):

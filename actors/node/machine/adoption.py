@@ -25,7 +25,7 @@ FORK_S, FORKS_MAX = 1.0, 3
 HELLO_S = 3.0
 # A timer that is later than this shows that Node itself did not run.
 LATE_S = 0.1
-# An actor that does not run after this time is reported to the owner (``on_actor_timeout``): reading a log may take long.
+# An actor that does not run after this time is reported to the owner (``on_actor_timeout``). Logs may load slowly.
 START_S = 5.0
 # How often a killed actor gets more time because its worker is still ending other actors.
 QUEUED_MAX = 10

@@ -13,7 +13,7 @@ DOWN, DAMAGED, LOST = range(3)
 
 
 class DownReports(Requests):
-    """The reports. ``queue_report`` is idempotent; ``is_pending`` says whether a start must wait for the controller's decision."""
+    """The reports. ``queue_report`` is idempotent; ``is_pending`` says whether a start waits for the controller."""
 
     def __init__(self) -> None:
         super().__init__()

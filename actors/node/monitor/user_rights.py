@@ -82,7 +82,7 @@ class UserRights:
         return rights
 
     def require_named_permission(self, call: Call, operation: Operation, kind: ResourceType, name: str) -> None:
-        """Like ``require_permission``, for a request that uses several resources: the error says which one is denied."""
+        """Like ``require_permission``, for a request on several resources: the error says which one is denied."""
         if denial := self.permissions_for(call).authorization_error(operation, kind, name):
             raise HttpError(403, f"{denial}: {name}")
 

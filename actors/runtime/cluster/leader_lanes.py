@@ -1,7 +1,7 @@
 """How an actor dials the leader of a partition, or the actor beside that leader, on this host or on another.
 
-``dial_leader`` makes one attempt, and checks the leader epoch. ``dial_until_accepted`` repeats attempts, and a ``LanePool`` shares
-the lane. ``LeaderLanes`` is such a pool for an actor that has an image of the metadata.
+``dial_leader`` makes one attempt, and checks the leader epoch. ``dial_until_accepted`` repeats attempts, and a
+``LanePool`` shares the lane. ``LeaderLanes`` is such a pool for an actor that has an image of the metadata.
 """
 
 from __future__ import annotations

@@ -83,7 +83,7 @@ class Access:
     def authorization_error(
         self, permissions: Permissions, operation: Operation, kind: ResourceType, name: str
     ) -> KafkaError | None:
-        """``Permissions.authorization_error`` for Produce and Fetch: a permission that was used before costs one look-up."""
+        """``Permissions.authorization_error`` for Produce and Fetch: a cached permission costs one look-up."""
         if self._decisions.get((permissions.principal, permissions.host, operation, kind, name)):
             return None
         return permissions.authorization_error(operation, kind, name)

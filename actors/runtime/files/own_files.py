@@ -13,9 +13,9 @@ PAGE = 4_096
 class OwnFiles(LargeFiles):
     """The real disk for one actor of a worker.
 
-    After ``close_all`` nothing can be opened, closed or removed. Objects of the actor may be thrown away much later, and
-    Python then runs the ``finally`` blocks of their generators. Those would close files of other actors, which have got
-    the same numbers, and remove files of the actor's successor.
+    After ``close_all`` nothing can be opened, closed or removed. Objects of the actor may be thrown away much later,
+    and Python then runs the ``finally`` blocks of their generators. Those would close files of other actors, which have
+    got the same numbers, and remove files of the actor's successor.
     """
 
     def __init__(self) -> None:

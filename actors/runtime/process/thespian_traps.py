@@ -1,8 +1,8 @@
 """Workarounds for Thespian, all in one place.
 
 Everything here touches a private name of thespian 4.0. When such a name changes,
-``tests/actors/runtime/test_thespian_traps.py`` fails. ``install_workarounds`` runs in the command before the first ``ActorSystem``;
-forked processes inherit the changes.
+``tests/actors/runtime/test_thespian_traps.py`` fails. ``install_workarounds`` runs in the command before the first
+``ActorSystem``; forked processes inherit the changes.
 """
 
 from __future__ import annotations
@@ -193,7 +193,7 @@ def create_child(parent: Actor, kind: type, requirements: dict[str, Any]) -> tup
 
     Thespian hides a fork that failed, and returns an address all the same.
     """
-    # Python forgets a signal that a child gets right after its fork. The kernel keeps a blocked one for ``_init_forked_process``.
+    # Python forgets a signal sent right after a fork. The kernel keeps a blocked one for ``_init_forked_process``.
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     try:
         address = parent.createActor(kind, targetActorRequirements=requirements)

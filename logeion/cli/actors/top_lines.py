@@ -241,7 +241,8 @@ def _format_headline(overview: Answer, groups: int, has_findings: bool) -> Text:
     tiering = "tiered storage fails, " if overview.get("tiering") else ""
     return Text.assemble(
         health,
-        f": {tiering}{format_count(overview['topics'], 'topic')}, {partitions}, {format_count(groups, 'group')}, {controller}",
+        f": {tiering}{format_count(overview['topics'], 'topic')}, {partitions}, "
+        f"{format_count(groups, 'group')}, {controller}",
     )
 
 

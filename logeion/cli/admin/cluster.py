@@ -147,7 +147,10 @@ def _wait_until_healthy(wait_s: float | None, older_than_s: float, bootstrap: st
 
 
 def _format_cluster_size(found: Health) -> str:
-    return f"{format_count(len(found.nodes), 'node')}, {format_count(found.topics, 'topic')}, {format_count(found.partitions, 'partition')}"
+    return (
+        f"{format_count(len(found.nodes), 'node')}, {format_count(found.topics, 'topic')}, "
+        f"{format_count(found.partitions, 'partition')}"
+    )
 
 
 def _health_to_dict(found: Health) -> dict[str, Any]:
@@ -353,7 +356,8 @@ def unregister(node: int, output: str, bootstrap: str, timeout_s: float) -> None
     if left:
         replicas = format_count(len(left), "partition")
         print_out(
-            f"the node still counts as a replica of {replicas}; move the replicas: {format_cli_command('cluster reassign')}"
+            f"the node still counts as a replica of {replicas}; "
+            f"move the replicas: {format_cli_command('cluster reassign')}"
         )
 
 

@@ -88,7 +88,8 @@ async def fetch_all_groups_lag(cluster: Cluster) -> list[tuple[GroupInfo, list[R
     shown = omit_idle_if_many(listed)
     if len(shown) < len(listed):
         print_err(
-            f"{len(listed) - len(shown):,} idle groups are left out; `{format_cli_command('group ls --all')}` lists them"
+            f"{len(listed) - len(shown):,} idle groups are left out; "
+            f"`{format_cli_command('group ls --all')}` lists them"
         )
     found = await gather_in_batches(describe_if_visible, [group.group for group in shown])
     if denied:

@@ -192,7 +192,8 @@ def _print_plan(name: str, plan: Plan, *, dry_run: bool) -> None:
         acls = f", {format_count(plan.acls, 'ACL')}" if plan.acls else ""
         done = "would create" if dry_run else "created"
         print_out(
-            f"{done} the mirror {name}: {format_count(len(plan.topics), 'topic')}, {format_count(len(plan.groups), 'group')}{acls}"
+            f"{done} the mirror {name}: {format_count(len(plan.topics), 'topic')}, "
+            f"{format_count(len(plan.groups), 'group')}{acls}"
         )
 
 

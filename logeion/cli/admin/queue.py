@@ -134,7 +134,8 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     workers = [{"worker": member.member_id, "client": member.client_id, "host": member.host} for member in info.members]
     if archiving := sum(row.archiving or 0 for row in backlog.values()):
         print_err(
-            f"warning: {format_count(archiving, 'dead letter')} not written yet. If that lasts, check that their topic exists "
+            f"warning: {format_count(archiving, 'dead letter')} not written yet. "
+            "If that lasts, check that their topic exists "
             "and has errors.deadletterqueue.group.enable=true"
         )
     if deleted := sum(row.deleted or 0 for row in backlog.values()):
@@ -351,5 +352,6 @@ def redrive(
     if result.empty:
         raise CliError(
             f"{format_count(result.empty, 'dead letter')} cannot be sent: no copy of the job, and the original is gone",
-            f"`{format_cli_command(f'queue config {name} --set errors.deadletterqueue.copy.record.enable=true')}` keeps copies",
+            f"`{format_cli_command(f'queue config {name} --set errors.deadletterqueue.copy.record.enable=true')}` "
+            "keeps copies",
         )

@@ -133,6 +133,9 @@ async def _delete_records(cluster: Cluster, cuts: dict[TopicPartition, int]) -> 
         except LogeionError as cause:
             error = as_cli_error(cause)
             if isinstance(cause, PolicyViolationError):
-                error.hint = f"`{format_cli_command(f'topic config {where.topic}')}` shows cleanup.policy, which must have delete"
+                error.hint = (
+                    f"`{format_cli_command(f'topic config {where.topic}')}` shows cleanup.policy, "
+                    "which must have delete"
+                )
             message = f"{error.message}; trimmed before that: {format_count(done, 'partition')}"
             raise CliError(message, error.hint, error.exit_code) from cause

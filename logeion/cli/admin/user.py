@@ -78,7 +78,10 @@ def _read_and_set_password(
                 f"user {name!r} exists already", f"`{format_cli_command('user password NAME')}` changes the password"
             )
         if not new and not exists:
-            hint = f"`{format_cli_command('user ls')}` lists the users; a password in sasl.users_file is changed in that file"
+            hint = (
+                f"`{format_cli_command('user ls')}` lists the users; "
+                "a password in sasl.users_file is changed in that file"
+            )
             raise CliError(f"there is no user {name!r}", hint, NOT_FOUND)
         await admin.set_user(name, secret, mechanisms=[mechanism] if mechanism else MECHANISMS, iterations=iterations)
 

@@ -164,7 +164,8 @@ def restore(
         if not dry_run:
             await job.run(known, largest)
         print_out(
-            f"{'would restore' if dry_run else 'restored'} {_format_summary(wanted, replace(shared, users=users), 'user')}"
+            f"{'would restore' if dry_run else 'restored'} "
+            f"{_format_summary(wanted, replace(shared, users=users), 'user')}"
         )
 
     settings = parse_setting_lists(configs, "--config")

@@ -59,7 +59,8 @@ class Processors:
     def check_state_not_newer(self, ends: Mapping[TopicPartition, int], *, keeps_offsets: bool) -> None:
         """Raises CliError if old checkpoints would meet newer state: the processor would count records twice.
 
-        ``ends`` are those of the ``changelog_topics`` that exist. They may hold only what an interrupted restore has written.
+        ``ends`` are those of the ``changelog_topics`` that exist. They may hold only what an interrupted restore has
+        written.
         """
         for (name, partition), end in sorted(ends.items()):
             topic, count = self._all.get(name), 0

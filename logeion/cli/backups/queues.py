@@ -89,7 +89,8 @@ async def _keep_pending_dead_letters(cluster: Cluster, saved: SavedProgress) -> 
     ):
         return saved
     print_err(
-        f"warning: the queue {saved.group} has no dead-letter topic here, so it gets {format_count(held, 'dead job')} again"
+        f"warning: the queue {saved.group} has no dead-letter topic here, "
+        f"so it gets {format_count(held, 'dead job')} again"
     )
     ranges = [SavedRange(span.first, span.last) if span.state == ARCHIVING else span for span in saved.ranges]
     return replace(saved, dead=max(0, saved.dead - held), ranges=ranges)

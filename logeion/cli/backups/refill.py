@@ -47,9 +47,10 @@ async def init_producer_id(cluster: Cluster) -> tuple[int, int]:
 
 
 class Refill:
-    """``copy_keeping_offsets`` keeps the records' offsets, and ``produce`` numbers them from 0. ``end`` is then the partition's end.
+    """``copy_keeping_offsets`` keeps offsets, and ``produce`` numbers them from 0. ``end`` is then the partition's end.
 
-    ``marks`` are the old offsets that ``translate_offset`` is asked for. ``values`` replaces the values at some old offsets.
+    ``marks`` are the old offsets that ``translate_offset`` is asked for. ``values`` replaces the values at some old
+    offsets.
     """
 
     def __init__(self, path: Path, saved: archive.SavedPartition, marks: set[int], values: dict[int, bytes]) -> None:

@@ -137,7 +137,8 @@ class Restore:
         # Quotas come last, because they could slow the restore down.
         for user in await shared.restore_users_quotas_acls(self._admin, self._shared, passwords):
             print_err(
-                f"warning: the user {user} is not restored for lack of a password: `{format_cli_command(f'user create {user}')}`"
+                f"warning: the user {user} is not restored for lack of a password: "
+                f"`{format_cli_command(f'user create {user}')}`"
             )
 
     async def _resolve_topic_settings(self, topic: SavedTopic) -> tuple[dict[str, str], dict[str, str]]:
@@ -191,7 +192,8 @@ class Restore:
             await self._admin.alter_topic(name, set_values=final, unset=filling.keys() - final.keys())
         except BaseException:
             print_err(
-                f"{name} is unfinished: run `{format_cli_command(f'topic delete {name}')}`, and restore again with --skip existing"
+                f"{name} is unfinished: run `{format_cli_command(f'topic delete {name}')}`, "
+                "and restore again with --skip existing"
             )
             raise
         _print_restored_topic(topic, refills, here)

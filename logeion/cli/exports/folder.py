@@ -58,7 +58,10 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             raise CliError(f"the folder has the export of another topic {self.topic!r}: {reason}", NEW_FOLDER)
         for option, value in now.options.items():
             if value != (before := self.options.get(option)):
-                message = f"the folder's export was begun with {option} {_format_option_value(before)}, not {_format_option_value(value)}"
+                message = (
+                    f"the folder's export was begun with {option} {_format_option_value(before)}, "
+                    f"not {_format_option_value(value)}"
+                )
                 raise CliError(message, f"repeat the options of the first run, or {NEW_FOLDER}")
         if self.skipping not in (None, now.skipping):
             message = "an earlier run with --on-decode-error skip has left out records that this run might have"

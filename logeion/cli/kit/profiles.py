@@ -144,7 +144,7 @@ def set_process_default(profile: Profile) -> None:
 
 
 def current_profile() -> Profile:
-    """The profile of the running command: from ``--profile``, LOGEION_PROFILE or ``fall_back_to_active``, else an empty one."""
+    """The command's profile: from ``--profile``, LOGEION_PROFILE or ``fall_back_to_active``, else an empty one."""
     context = click.get_current_context(silent=True)
     meta = context.meta if context is not None else {}
     named = os.environ.get(VARIABLE)

@@ -31,7 +31,8 @@ def _on_registry_option(context: click.Context, option: click.Parameter, url: st
 def registry_option(command: F) -> F:
     """--registry. As with -b, the order is: the option, a named profile, the environment, the profile in use."""
     return click.option(
-        "--registry", metavar="URL", envvar="LOGEION_REGISTRY", show_envvar=True, expose_value=False, callback=_on_registry_option,
+        "--registry", metavar="URL", envvar="LOGEION_REGISTRY", show_envvar=True, expose_value=False,
+        callback=_on_registry_option,
         help="The schema registry.  [default: the profile's, else the brokers' own]",
     )(command)  # fmt: skip
 

@@ -39,7 +39,7 @@ def escape_control_chars(text: str, acting: re.Pattern[str] = ACTING) -> str:
 
 
 def escape_to_single_line(text: str) -> str:
-    """``escape_control_chars`` text in which tabs and line feeds are escaped too, so that it stays in its line and column."""
+    """Like ``escape_control_chars``, but also for tabs and line feeds, so the text stays in its line and column."""
     return escape_control_chars(text, ACTING_IN_LINE)
 
 

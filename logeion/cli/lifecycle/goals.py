@@ -47,7 +47,10 @@ def plan_drain(seen: Survey, nodes: Sequence[int], heir: int | None = None, *, f
     try:
         moves = planner.vacate_nodes(seen.target_replicas, seen.racks, seen.assignable_nodes, nodes, heir)
     except planner.NoRoomError as error:
-        hint = f"add, start or undrain a node; or keep fewer replicas with `{format_cli_command('cluster reassign TOPIC --to NODES')}`"
+        hint = (
+            "add, start or undrain a node; or keep fewer replicas with "
+            f"`{format_cli_command('cluster reassign TOPIC --to NODES')}`"
+        )
         raise CliError(str(error), hint) from None
     begun = [where for where, reassignment in seen.under_way.items() if set(nodes) & set(reassignment.before)]
     return Plan(_validate_moves(seen, moves, begun), _plan_voter_changes(seen, nodes, heir, for_good))

@@ -51,7 +51,10 @@ class Mover:
             for node, gains in plan.votes:
                 await self._add_or_remove_voter(node, gains)
             await self._execute_moves(plan.moves)
-        hint = f"`{format_cli_command('cluster health')}` shows replicas that are out of sync; or another command moves partitions"
+        hint = (
+            f"`{format_cli_command('cluster health')}` shows replicas that are out of sync; "
+            "or another command moves partitions"
+        )
         raise CliError(f"the partitions are not in place after {PLANS_MAX} attempts", hint)
 
     async def _add_or_remove_voter(self, node: int, gains: bool) -> None:

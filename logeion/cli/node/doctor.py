@@ -64,11 +64,13 @@ def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, time
     else:
         _print_findings(found)
         print_out(
-            f"{format_count(verdicts.count('problem'), 'problem')}, {format_count(verdicts.count('warning'), 'warning')}"
+            f"{format_count(verdicts.count('problem'), 'problem')}, "
+            f"{format_count(verdicts.count('warning'), 'warning')}"
         )
         if any(finding.check == "health" for finding in found):
             print_err(
-                f"Consumers are not checked: `{format_cli_command('top --once')}` shows the problems of groups and queues"
+                "Consumers are not checked: "
+                f"`{format_cli_command('top --once')}` shows the problems of groups and queues"
             )
     return UNHEALTHY if "problem" in verdicts else OK
 

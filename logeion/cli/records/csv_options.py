@@ -75,7 +75,9 @@ _OPTIONS = (
     click.option(
         "--null", "nulls", multiple=True, metavar="WORD", help="CSV: this word means no value; may be repeated."
     ),
-    click.option("--time-zone", metavar="ZONE", callback=_parse_time_zone, help="CSV: the zone of timestamps that name none."),
+    click.option(
+        "--time-zone", metavar="ZONE", callback=_parse_time_zone, help="CSV: the zone of timestamps that name none."
+    ),
     click.option("--header-row", type=click.IntRange(min=1), metavar="N", help="CSV: the row with the columns' names."),
     click.option(
         "--columns", metavar="A,B,…", callback=parse_column_names,

@@ -103,7 +103,7 @@ class Items:
             self._finish_file()
 
     def skip_remaining(self, data: bytes | None = None) -> int:
-        """Drops the records that ``parse_chunk`` has not returned, and those of ``data`` if given. Returns their count."""
+        """Drops the records that ``parse_chunk`` has not returned, and any in ``data``. Returns their count."""
         if data is not None:
             with suppress(BadLineError):
                 self._buffer_lines(data)

@@ -15,7 +15,7 @@ from ..formats.txn_index import Ended
 
 
 class CompactedTransactions:
-    """``add_aborted`` gets all aborted transactions that the log still has records of, in the order of their markers."""
+    """``add_aborted`` gets all aborted transactions that the log still has records of, in marker order."""
 
     def __init__(self) -> None:
         # By producer: the first offset and the marker's offset of each aborted transaction, in one ascending list.

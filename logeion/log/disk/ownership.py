@@ -14,7 +14,8 @@ NO_THREAD: Final = -1
 
 
 class Ownership:
-    """From ``lend_to_disk_job`` to ``reclaim_from_disk_job``, only the work in ``run_as_owner`` passes ``check_current_thread``.
+    """From ``lend_to_disk_job`` to ``reclaim_from_disk_job``, only the work in ``run_as_owner`` passes
+    ``check_current_thread``.
 
     That needs no real race, so it also holds in the simulator, which has one thread.
     """

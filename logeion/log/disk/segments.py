@@ -194,7 +194,7 @@ class Segments:
             self.store.unlink(segment.name + names.TXN_INDEX)
 
     def remove_later(self, name: str) -> None:
-        """Remove this file ``file.delete.delay.ms`` after the next ``purge_deleted_files``: readers may have it open."""
+        """Remove the file ``file.delete.delay.ms`` after the next ``purge_deleted_files``: readers may have it open."""
         self._aside.append((None, name))
 
     def purge_is_due(self, now_ms: int) -> bool:

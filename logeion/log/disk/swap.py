@@ -24,7 +24,7 @@ def finish_swap(store: Store, base: int, last: int | None = None) -> None:
     for suffix in (names.INDEX, names.TIME_INDEX):
         if store.files.exists(store.path(name + suffix + names.SWAP)):
             store.rename(name + suffix + names.SWAP, name + suffix)
-    # An index of aborted transactions goes after its records, for the sake of readers: see ``LogView.aborted_transactions``.
+    # An index of aborted transactions goes after its records, for readers' sake: see ``LogView.aborted_transactions``.
     store.unlink(name + names.TXN_INDEX)
     remove_replaced_segments(store, base, last)
     store.unlink(swap)

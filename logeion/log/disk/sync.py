@@ -19,7 +19,8 @@ class SyncHandle:
 
     ``run`` touches nothing of the log: it may run in a worker thread while the log appends, rolls or closes. Then the
     log's own thread calls ``Log.on_synced(handle)``, or ``Log.on_sync_failed(error)`` with what ``run`` raised. If
-    several logs are synced together, ``start_writeback`` comes before all their ``run``, or ``check_writeback_errors`` takes its place.
+    several logs are synced together, ``start_writeback`` comes before all their ``run``, or ``check_writeback_errors``
+    takes its place.
     """
 
     end: int

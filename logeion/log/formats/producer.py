@@ -35,8 +35,8 @@ class ProducerBatch(NamedTuple):
 class Producer:
     """One producer: its epoch, its last batches (oldest first) and when it last appended (milliseconds).
 
-    ``recent`` has the batches as ``append_recent_batch`` packs them: an object for each would be a cache miss in each append. It
-    is empty after a marker that began the epoch. ``coordinator_epoch`` is that of the last marker,
+    ``recent`` has the batches as ``append_recent_batch`` packs them: an object for each would be a cache miss in each
+    append. It is empty after a marker that began the epoch. ``coordinator_epoch`` is that of the last marker,
     ``transaction_start`` the first offset of the open transaction; both are -1 if there is none. Never change a field.
     """
 

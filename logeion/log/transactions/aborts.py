@@ -51,7 +51,7 @@ class Aborts:
                 yield from txn_index.read_aborts_from(partial(_read_index_bytes, segment), segment.abort_count, offset)
 
     def prepare_entries(self, segment: Segment, aborted: Sequence[Ended]) -> None:
-        """Write entries before their markers, so that a marker never lacks its entry. ``confirm_entries`` makes them count."""
+        """Write entries before their markers, so no marker lacks its entry. ``confirm_entries`` makes them count."""
         self.surplus = True
         self._write_entries(segment, segment.abort_count or 0, txn_index.encode(aborted))
 

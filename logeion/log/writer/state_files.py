@@ -49,8 +49,8 @@ class StateFiles:
     def draft_epoch_checkpoint(self, epoch: int) -> SyncHandle | None:
         """Write the file of ``begin_epoch`` under a temporary name, so that many logs can share its sync.
 
-        Returns that sync, or None if the epoch needs none. The log must not change until ``commit_epoch_checkpoint``. Raises
-        ``StorageError``.
+        Returns that sync, or None if the epoch needs none. The log must not change until ``commit_epoch_checkpoint``.
+        Raises ``StorageError``.
         """
         store, drafted = self._store, EpochCache(self.epochs.entries)
         if epoch < self.epoch or not self._durability.syncs_epochs or not drafted.assign(epoch, self._segments.end):
@@ -65,7 +65,7 @@ class StateFiles:
         return handle
 
     def commit_epoch_checkpoint(self, epoch: int) -> None:
-        """The sync of ``draft_epoch_checkpoint`` has succeeded, so ``begin_epoch`` needs none. Raises ``StorageError``."""
+        """The sync of ``draft_epoch_checkpoint`` succeeded, so ``begin_epoch`` needs none. Raises ``StorageError``."""
         self._store.rename(NEXT_EPOCHS, names.EPOCHS)
         self.epochs.assign(epoch, self._segments.end)
 

@@ -156,7 +156,7 @@ def _decimal_bytes(node: Type, value: Any) -> bytes:
         raise PayloadError(f'{format_json_preview(value)} is no decimal; write it as "12.50"')
     try:
         unscaled = int.from_bytes(decimal_to_bytes(precision, scale, Decimal(str(value))), signed=True)
-        # For -128 this is one byte, and ``decimal_to_bytes`` gives two. Both must stay: a key's bytes choose its partition.
+        # For -128 this is one byte; ``decimal_to_bytes`` gives two. Both must stay: a key's bytes choose its partition.
         return unscaled.to_bytes(node.size or max(unscaled, ~unscaled).bit_length() // 8 + 1, signed=True)
     except ValueError:
         raise PayloadError(

@@ -169,7 +169,8 @@ def _parse_enum_symbols(node: dict[str, Any], path: str) -> dict[str, int]:
         if not isinstance(symbol, str) or not _SYMBOL.fullmatch(symbol):
             raise _invalid_schema_error(
                 path,
-                f"{format_json_preview(symbol)} is no Avro symbol: use A to Z, a to z, digits and _, and no digit first",
+                f"{format_json_preview(symbol)} is no Avro symbol: "
+                "use A to Z, a to z, digits and _, and no digit first",
             )
         if symbol in symbols:
             raise _invalid_schema_error(

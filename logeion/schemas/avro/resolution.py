@@ -47,14 +47,16 @@ class Resolution:
             if writer.kind not in _ALSO_READS.get(reader.kind, ()):
                 yield self._roles.make_incompatibility(
                     "TYPE_MISMATCH",
-                    f"{self._roles.reader_label} has {_short_type_label(reader)}, which cannot read {_short_type_label(writer)}",
+                    f"{self._roles.reader_label} has {_short_type_label(reader)}, "
+                    f"which cannot read {_short_type_label(writer)}",
                     "Keep the old type, or make a union of both types",
                     "Keep the old type, and add a field for the new type",
                 )
         elif not _names_match(reader, writer):
             yield self._roles.make_incompatibility(
                 "NAME_MISMATCH",
-                f"{self._roles.reader_label} calls the {reader.kind} {_short_type_label(reader)}, not {_short_type_label(writer)}",
+                f"{self._roles.reader_label} calls the {reader.kind} {_short_type_label(reader)}, "
+                f"not {_short_type_label(writer)}",
                 f'Keep the old name, or add "{_short_type_label(writer)}" to the "aliases"',
                 "Keep the old name",
             )

@@ -87,7 +87,8 @@ class Writer:
         if best is not None and (best.field or len(errors) == 1):
             raise PayloadError(best.reason, best.field)
         raise PayloadError(
-            f"{format_json_preview(value)} fits none of {shorten_text(', '.join(b.branch_name for b in node.inner), 200)}"
+            f"{format_json_preview(value)} fits none of "
+            f"{shorten_text(', '.join(b.branch_name for b in node.inner), 200)}"
         )
 
     def _try_write_branch(self, branch: Type, value: Any, plain: bool, depth: int) -> bytes | PayloadError:

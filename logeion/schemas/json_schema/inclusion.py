@@ -102,7 +102,8 @@ class Inclusion:
         for keyword in stricter_keywords(keywords, shape):
             yield roles.make_incompatibility(
                 re.sub("([A-Z])", r"_\1", keyword).upper() + "_NARROWED",
-                f'{roles.reader_label} has "{keyword}": {format_json_preview(keywords[keyword])}, and {roles.writer_label} allows more',
+                f'{roles.reader_label} has "{keyword}": {format_json_preview(keywords[keyword])}, '
+                f"and {roles.writer_label} allows more",
                 f'Keep the old "{keyword}", or loosen or remove it',
                 f'Keep the old "{keyword}"',
             )
@@ -145,7 +146,10 @@ class Inclusion:
             if reasons[0].field or reasons[0].rule != "TYPE_NARROWED":
                 near.append(reasons)
         kind = "number" if shape.kind == "fraction" else shape.kind
-        what = f'no branch of "{keyword}" in {self._roles.reader_label} takes the {kind} that {self._roles.writer_label} allows'
+        what = (
+            f'no branch of "{keyword}" in {self._roles.reader_label} takes the {kind} '
+            f"that {self._roles.writer_label} allows"
+        )
         if len(near) != 1:
             yield self._roles.make_incompatibility(
                 "BRANCH_MISSING", what, "Keep the old branch", "Leave the new branch out"
@@ -175,7 +179,10 @@ class Inclusion:
             self._budget.spend(1 + len(needs) // 10)
             known = {need for by_name in shape.keyword_values("dependentRequired") for need in by_name.get(name, ())}
             for need in (need for need in needs if need not in known and need not in present):
-                what = f"in {roles.reader_label} the property needs {format_json_preview(need)} beside it, and in {roles.writer_label} it does not"
+                what = (
+                    f"in {roles.reader_label} the property needs {format_json_preview(need)} beside it, "
+                    f"and in {roles.writer_label} it does not"
+                )
                 yield roles.make_incompatibility(
                     "DEPENDENCY_ADDED", what, "Remove the dependency", "Keep the dependency", name
                 )

@@ -229,7 +229,8 @@ class _Graph:
             ) from None
         if not isinstance(target.schema, dict | bool):
             raise InvalidSchemaError(
-                f'the "$ref" {format_json_preview(reference)} leads to {format_json_preview(target.schema)}, not to a schema'
+                f'the "$ref" {format_json_preview(reference)} leads to {format_json_preview(target.schema)}, '
+                "not to a schema"
             )
         return self._validate_and_get_node(target)
 

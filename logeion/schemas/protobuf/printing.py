@@ -113,7 +113,8 @@ class Printer:
         highest = _ENUM_MAX - 1 if message.options.message_set_wire_format else _FIELD_MAX
         for span in message.extension_range:
             lines.append(
-                f"extensions {_format_number_range(span.start, span.end - 1, highest)}{_format_option_list(self._format_options(span.options))};"
+                f"extensions {_format_number_range(span.start, span.end - 1, highest)}"
+                f"{_format_option_list(self._format_options(span.options))};"
             )
         spans = [(span.start, span.end - 1) for span in message.reserved_range]
         return lines + self._format_reserved(spans, highest, message.reserved_name)

@@ -219,7 +219,8 @@ class ProtobufSchema(Schema):
             names = [message.name for message in messages]
             if step not in names:
                 raise SchemaError(
-                    f"the schema has no message {format_json_preview(name)}; here it has {shorten_text(', '.join(names))}"
+                    f"the schema has no message {format_json_preview(name)}; "
+                    f"here it has {shorten_text(', '.join(names))}"
                 )
             indexes.append(names.index(step))
             messages = messages[indexes[-1]].nested_type
@@ -227,7 +228,10 @@ class ProtobufSchema(Schema):
 
     def incompatibilities_with(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:
         if self.file.package != writer.file.package:
-            what = f"{roles.reader_label} has the package {format_json_preview(self.file.package)}, not {format_json_preview(writer.file.package)}"
+            what = (
+                f"{roles.reader_label} has the package {format_json_preview(self.file.package)}, "
+                f"not {format_json_preview(writer.file.package)}"
+            )
             return [roles.make_incompatibility("PACKAGE_CHANGED", what, "Keep the old package")]
         evolution = Evolution(self._messages_by_name, writer._messages_by_name, roles)
         return list(

@@ -37,7 +37,10 @@ class Repartitioning:
         }
 
     async def fetch_origin_end_offsets(self, *, needed: bool) -> dict[TopicPartition, int] | None:
-        """``fetch_end_offsets`` of the repartitioned topics. Unless they are ``needed``: once a second, if the brokers answer."""
+        """``fetch_end_offsets`` of the repartitioned topics.
+
+        Unless they are ``needed``, they are fetched once a second, if the brokers answer.
+        """
         origins = [name for name, source in self._processor.sources.items() if source.routes]
         if not needed and clock.now() < self._next_ends:
             return None

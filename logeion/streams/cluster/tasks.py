@@ -167,5 +167,6 @@ class OwnedTask:
         elif wanted < reached <= span.end and processor.has_state:
             raise StreamsError(
                 f"{what}, but its state has the records before {reached} already, and would count them twice",
-                f"to replay, {format_state_reset_hint(processor)}. To undo the reset: logeion group delete {processor.name} --yes",
+                f"to replay, {format_state_reset_hint(processor)}. "
+                f"To undo the reset: logeion group delete {processor.name} --yes",
             )

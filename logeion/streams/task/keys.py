@@ -220,7 +220,10 @@ class KeyCheck:
             and other.detected_partitioner
             and sample.detected_partitioner != other.detected_partitioner
         ):
-            return f"the keys of {first} are placed by {sample.detected_partitioner}, and those of {second} by {other.detected_partitioner}"
+            return (
+                f"the keys of {first} are placed by {sample.detected_partitioner}, "
+                f"and those of {second} by {other.detected_partitioner}"
+            )
         newest = list(itertools.islice(reversed(other.keys.values()), RULE_KEYS))
         missed = list(filter(sample.maps_to_other_partition, newest))
         if len(missed) > max(len(newest) // 8, 1):
