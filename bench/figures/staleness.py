@@ -1,4 +1,4 @@
-"""Marks the results whose commit has other product source than the release.
+"""Marks a result if the product's code has changed since its commit.
 
 `make figures` compares each commit with the tree, and stores the outcome. The tables and their test read only that
 file, so they need no git history, and a later commit does not fail the test. `make dist` compares again.

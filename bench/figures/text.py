@@ -10,7 +10,7 @@ from bench.harness.results import Result
 Results = dict[str, Result]
 # Follows the commit of a stale result.
 STALE = "†"
-STALE_NOTE = f"{STALE} This commit has other product source than the release."
+STALE_NOTE = f"{STALE} The product's code has changed since this commit."
 
 
 def number(value: float) -> str:
