@@ -46,8 +46,8 @@ unlinked = [name for name in ("actors", "client") if not Path("logeion", name).i
 beside = [f"logeion.{package}" for name in unlinked for package in find_packages(include=[name, f"{name}.*"])]
 
 try:
-    compiled = builds.wanted() == "compiled"
-    if compiled and (reason := support.obstacle()):
+    compiled = builds.requested_build() == "compiled"
+    if compiled and (reason := support.why_cannot_compile()):
         raise builds.BuildError(reason)
     setup(
         long_description=description(),
