@@ -31,7 +31,7 @@ class Span(Protocol):
     def enter(self) -> None:
         """Makes this the current span of the calling thread or task."""
 
-    def set_record_position(self, partition: int, offset: int) -> None:
+    def stored(self, partition: int, offset: int) -> None:
         """Notes the place of a record that was sent."""
 
     def end(self, error: BaseException | str | None = None) -> None:

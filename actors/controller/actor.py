@@ -346,7 +346,7 @@ class ControllerShell(Shell):
         if self.member.is_active_controller and not self._decided and self.loop.time() >= self._missing_from:
             image = self.member.image
             for node in image.brokers.keys() - image.fenced - {self.spec.node}:
-                self.probe.on_lane_broken(node)
+                self.probe.broken(node)
         self._decided = self.member.is_active_controller
 
     def _next_event(self) -> Event | None:
@@ -471,7 +471,7 @@ class ControllerShell(Shell):
             return
         self.subscribers.report_lost_lane()
         self._post_event(LeaderGone(node))
-        self.probe.on_lane_broken(node, by_peer=reason == PEER_CLOSED)
+        self.probe.broken(node, by_peer=reason == PEER_CLOSED)
 
     def _on_peer_killed(self, node: int) -> None:
         log.info("node %d has closed its lanes, and its cluster port refuses connections", node)

@@ -147,7 +147,7 @@ class ControllerMachine:
 
     def begin_leading(self, now: float, silent: int | None = None) -> None:
         """Begin to lead, and begin every node's session. ``silent`` is the old leader, if it fell silent."""
-        self._sessions.start_all(self.image.brokers, now, silent)
+        self._sessions.begin(self.image.brokers, now, silent)
         self.followed.clear()
         # The log does not say when a node has started.
         self._dns.record_node_starts(self.image.brokers, now)
@@ -160,7 +160,7 @@ class ControllerMachine:
 
     def end_session(self, node: int) -> None:
         """End the session of this node, which does not seem to run. A heartbeat would prove the contrary."""
-        self._sessions.end_session(node)
+        self._sessions.gone(node)
 
     def deadline(self, now: float) -> float:
         """When ``tick`` is due, at the latest."""

@@ -63,7 +63,7 @@ class Probe(Component):
         self._broken_at: dict[int, float] = {}
         self._closed_by_peer: set[int] = set()
 
-    def on_lane_broken(self, node: int, *, by_peer: bool = False) -> None:
+    def broken(self, node: int, *, by_peer: bool = False) -> None:
         """A lane to or from this node's Controller has closed. ``by_peer``: by a FIN, not by a reset or a timeout."""
         if node not in self._broken_at:
             self.spawn(self._probe_until_certain(node))

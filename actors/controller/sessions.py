@@ -38,7 +38,7 @@ class Sessions:
         # The nodes that have started again, and whose registration is put off.
         self.returning: set[int] = set()
 
-    def start_all(self, nodes: Iterable[int], now: float, silent: int | None = None) -> None:
+    def begin(self, nodes: Iterable[int], now: float, silent: int | None = None) -> None:
         """Begin to lead: every node gets a whole session, but the node of the ``silent`` old leader only half of one.
 
         For that half its gateways may still rely on an answer of the old leader (docs/internals/replication.md, G6).
@@ -68,7 +68,7 @@ class Sessions:
         needed_s = max(self.session_s + 2 * self.slack_s, PATIENCE * self._pauses.get(node, 0.0))
         return max(self.session_s, min(LONGEST_S, needed_s))
 
-    def end_session(self, node: int) -> None:
+    def gone(self, node: int) -> None:
         """End this node's session at once: its host says that the node does not run."""
         self._gone.add(node)
 

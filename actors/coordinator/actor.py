@@ -105,7 +105,7 @@ class CoordinatorShell(StateLogShell):
         await self._load_group(spec.group, index, end)
         self.listen(coordinator_socket(spec.group))
 
-    def on_node_lane_opened(self) -> None:
+    def on_node_lane(self) -> None:
         """Let the upkeep begin."""
         if self._met_node is not None:
             self._met_node.set()

@@ -55,7 +55,7 @@ class GatewayShell(Shell):
         await self._catch_up_with_metadata()
         self.port: Port = self.serve_port(sockets)
         log.info("listening on %s", ", ".join(self.port.addresses))
-        self.on_node_lane_opened()
+        self.on_node_lane()
 
     async def _catch_up_with_metadata(self) -> None:
         """Wait for the newest metadata (G8): a restarted Controller knows only its snapshot at first."""
@@ -106,7 +106,7 @@ class GatewayShell(Shell):
         self.gateway.close()
         await asyncio.sleep(0)
 
-    def on_node_lane_opened(self) -> None:
+    def on_node_lane(self) -> None:
         """Tell Node where clients connect, also a Node that has restarted."""
         if hasattr(self, "port"):
             # A new Node judges anew, and does not take back what the old one has said.

@@ -38,7 +38,7 @@ class Dialler:
         # The epochs of the leaders that run according to Node.
         self._running: dict[Key, int] = cluster.leaders
         self._pool: LanePool[Key] = LanePool(
-            cluster.loop, self._dial_until_connected, on_open=self._on_lane_opened, on_closed=self._on_lane_closed
+            cluster.loop, self._dial_until_connected, on_open=self._opened, on_closed=self._on_lane_closed
         )
         # The partitions whose link waits for a lane.
         self._wanted: dict[Key, None] = {}
@@ -150,7 +150,7 @@ class Dialler:
         )
         return await dial_until_accepted(dial, lambda lane: not cluster.leader_error_code(*key), longest_s=LONGEST_S)
 
-    def _on_lane_opened(self, key: Key, lane: Lane) -> None:
+    def _opened(self, key: Key, lane: Lane) -> None:
         topic = self._cluster.image.topic_by_id(key[0])
         assert lane.peer is not None and lane.peer.epoch is not None and topic is not None
         self._wanted.pop(key, None)

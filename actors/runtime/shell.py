@@ -124,7 +124,7 @@ class Shell(Component):
         """Handle a message of the Supervisor. Only Node gets such messages."""
         log.warning("message from the supervisor dropped message=%s", type(message).__name__)
 
-    def on_node_lane_opened(self) -> None:
+    def on_node_lane(self) -> None:
         """Called each time the lane to Node has opened."""
 
     def listen(self, name: str) -> None:
@@ -193,7 +193,7 @@ class Shell(Component):
     def _on_node_connected(self, lane: Lane) -> None:
         self.node_lane = lane
         lane.tell(self._state)
-        self.on_node_lane_opened()
+        self.on_node_lane()
 
     def _on_node_disconnected(self, lane: Lane, reason: str) -> None:
         self.node_lane = None

@@ -224,7 +224,7 @@ class SharedSyncs:
         if len(jobs) == 1 or any(job.log.device != device for job in jobs):
             return False
         if device not in self._syncfs_is_reliable:
-            self._syncfs_is_reliable[device] = self._files.can_sync_file_system(directory)
+            self._syncfs_is_reliable[device] = self._files.can_sync_all(directory)
         return self._syncfs_is_reliable[device]
 
     def _syncfs_is_cheaper(self, logs: int) -> bool:
@@ -269,7 +269,7 @@ class SharedSyncs:
     def _sync_file_system(self, turn: Turn[Job], directory: str) -> list[_Took]:
         began, logs = self._system.loop.time(), len(turn.left)
         try:
-            self._files.sync_file_system(directory)
+            self._files.sync_all(directory)
         except OSError:
             # The error may be that of any file, also of another program. So each file is synced, to get its own result.
             return self._sync_each_log(turn)

@@ -183,9 +183,9 @@ class Supervisor(Actor):
     def _start_fixed_actor(self, actor: str) -> None:
         self._incarnation += 1
         spec = msgspec.structs.replace(self._spec, actor=actor, kind=kind_of(actor), incarnation=self._incarnation)
-        self._spawn_child(spec)
+        self._create(spec)
 
-    def _spawn_child(self, spec: ActorSpec) -> Child:
+    def _create(self, spec: ActorSpec) -> Child:
         process, _ = create_child(self, self._actor_class_for(spec.kind), {"spec": spec.encode()})
         child = Child(spec.actor, spec.kind, spec.incarnation, process, process.pid)
         self._children[spec.actor] = child
@@ -241,7 +241,7 @@ class Supervisor(Actor):
             return
         try:
             spec = msgspec.structs.replace(spec, incarnation=message.incarnation)
-            child = self._spawn_child(spec)
+            child = self._create(spec)
         except OSError as error:
             # The host has no processes or no memory left. The other actors live on, and Node tries again later.
             log.error("cannot start actor=%s error=%s", message.actor, error)
@@ -268,11 +268,11 @@ class Supervisor(Actor):
         """Find the children that have ended. ChildActorExited does not tell reliably: it may come twice, and it names
         only an address, which may be reused."""
         for child in [c for c in self._children.values() if not c.process.is_alive()]:
-            self._on_child_exited(child)
+            self._exited(child)
         if self._stopping >= 0:
             self._advance_shutdown()
 
-    def _on_child_exited(self, child: Child) -> None:
+    def _exited(self, child: Child) -> None:
         del self._children[child.actor]
         self._restarts[child.actor] += 1
         restarts = self._restarts[child.actor]

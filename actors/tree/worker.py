@@ -78,7 +78,7 @@ class WorkerShell(Shell):
         # Set when no actor is left that has served.
         self._quiet = asyncio.Event()
 
-    def on_node_lane_opened(self) -> None:
+    def on_node_lane(self) -> None:
         """Send a new Node the list of this worker's actors. Node asks for no start before it has that list."""
         running = [self._actor_entry(resident) for resident in self.residents.values()]
         self.send_to_node(m.ActorsListed(actors=running, highest=self._highest))

@@ -81,7 +81,7 @@ def one_by_one(files: Sequence[int]) -> None:
 def begun(files: Sequence[int]) -> None:
     """The kernel begins to write all files, then one fdatasync follows the other."""
     for fd in files:
-        FILES.start_writeback(fd)
+        FILES.begin_writing(fd)
     one_by_one(files)
 
 
@@ -98,7 +98,7 @@ def in_threads(number: int) -> Way:
 
 def whole(files: Sequence[int]) -> None:
     """One syncfs, then each file is asked for its own errors."""
-    FILES.sync_file_system(os.path.dirname(os.readlink(f"/proc/self/fd/{files[0]}")))
+    FILES.sync_all(os.path.dirname(os.readlink(f"/proc/self/fd/{files[0]}")))
     for fd in files:
         FILES.check_writeback_error(fd)
 

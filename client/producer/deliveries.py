@@ -127,7 +127,7 @@ def end_span(span: Span, outcome: Outcome) -> None:
     """Ends the span of sending a record."""
     if (error := outcome.peek()) is None:
         place = outcome.result()
-        span.set_record_position(place.partition, place.offset)
+        span.stored(place.partition, place.offset)
     span.end(error)
 
 

@@ -435,13 +435,13 @@ def allocate_blocks(fd: int, at: int, size: int) -> bool:
     return not failed and os.fstat(fd).st_blocks > before
 
 
-def start_writeback(fd: int) -> None:
+def begin_writing(fd: int) -> None:
     """Let the kernel begin to write the file's bytes. This makes nothing durable and reports no error."""
     _libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE)
 
 
-def can_sync_file_system(path: str) -> bool:
-    """Whether ``sync_file_system`` makes this directory's file system durable and reports every error: ext4 on a recent
+def can_sync_all(path: str) -> bool:
+    """Whether ``sync_all`` makes this directory's file system durable and reports every error: ext4 on a recent
     kernel."""
     return int(os.uname().release.partition(".")[0]) >= SYNCFS_SINCE and _file_system_type(path) == EXT4_SUPER_MAGIC
 
@@ -451,7 +451,7 @@ def _file_system_type(path: str) -> int:
     return int(found[0]) if _libc.statfs(os.fsencode(path), found) == 0 else 0
 
 
-def sync_file_system(path: str) -> None:
+def sync_all(path: str) -> None:
     """Wait until all files and names of the file system that has this directory are on the device."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

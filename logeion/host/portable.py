@@ -453,16 +453,16 @@ def allocate_blocks(fd: int, at: int, size: int) -> bool:
     return False
 
 
-def start_writeback(fd: int) -> None:
+def begin_writing(fd: int) -> None:
     """It begins with the sync."""
 
 
-def can_sync_file_system(path: str) -> bool:
+def can_sync_all(path: str) -> bool:
     """``sync`` may return before the bytes are written."""
     return False
 
 
-def sync_file_system(path: str) -> None:
+def sync_all(path: str) -> None:
     raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
 
 

@@ -166,7 +166,7 @@ class _Span:
             self.context.outer = context.get_current()
             context.attach(self.context)
 
-    def set_record_position(self, partition: int, offset: int) -> None:
+    def stored(self, partition: int, offset: int) -> None:
         if self._span is None:
             return
         with self._guard:
@@ -200,7 +200,7 @@ class _NoSpan:
 
     def enter(self) -> None: ...
 
-    def set_record_position(self, partition: int, offset: int) -> None: ...
+    def stored(self, partition: int, offset: int) -> None: ...
 
     def end(self, error: BaseException | str | None = None) -> None: ...
 

@@ -39,7 +39,7 @@ class RunnerSupervisor(Supervisor):
     def _actor_class_for(self, kind: str) -> type:
         return Agent if kind == AGENT else Keeper
 
-    def _on_child_exited(self, child: Child) -> None:
+    def _exited(self, child: Child) -> None:
         """A Keeper that was killed leaves its instance to this process. That must end before the next one starts."""
         deadline = time.monotonic() + END_S
         ours = {known.pid for known in self._children.values()}
@@ -49,4 +49,4 @@ class RunnerSupervisor(Supervisor):
             for pid in orphans:
                 with contextlib.suppress(ChildProcessError):
                     os.waitpid(pid, os.WNOHANG)
-        super()._on_child_exited(child)
+        super()._exited(child)

@@ -162,7 +162,7 @@ class MemoryFiles(Files, abc.ABC):
         self.device = device
         self.descriptors: dict[int, tuple[Inode, str]] = {}
         self.on_sync: Callable[[], None] = lambda: None
-        # The errors of a ``sync_file_system``, by the number of the inode, until the process asks for them.
+        # The errors of a ``sync_all``, by the number of the inode, until the process asks for them.
         self._errors: dict[int, OSError] = {}
         self._held: dict[int, str] = {}
         self._next = 2
@@ -270,16 +270,16 @@ class MemoryFiles(Files, abc.ABC):
             raise
         inode.sync()
 
-    def start_writeback(self, fd: int) -> None:
+    def begin_writing(self, fd: int) -> None:
         """Whether the kernel has begun makes no difference: it may write at any time."""
 
-    def can_sync_file_system(self, path: str) -> bool:
+    def can_sync_all(self, path: str) -> bool:
         return True
 
     def dirty_bytes(self) -> int:
         return 0
 
-    def sync_file_system(self, path: str) -> None:
+    def sync_all(self, path: str) -> None:
         self.on_sync()
         self._change("sync_all", path)
         for directory, names in self.device.names.items():

@@ -48,10 +48,10 @@ class Ext4(Files):
         """Other tests' writes must not decide which way a sync takes."""
         return 0 if self.together else 1 << 40
 
-    def sync_file_system(self, path: str) -> None:
+    def sync_all(self, path: str) -> None:
         self.whole_syncs += 1
         self._inject()
-        super().sync_file_system(path)
+        super().sync_all(path)
 
     def fdatasync(self, fd: int) -> None:
         self._inject()

@@ -108,7 +108,7 @@ def test_the_indexes_of_an_earlier_release_are_not_trusted() -> None:
 @pytest.mark.parametrize("offset", [150, 280, 300])
 def test_a_power_cut_brings_back_no_index_entry_of_truncated_records(offset: int, crash: tuple[str, str]) -> None:
     disk, log = filled()
-    disk.sync_file_system(str(DIRECTORY))
+    disk.sync_all(str(DIRECTORY))
     log.truncate(offset)
     grow(log, 330, size=700)
     disk.crash_host(*crash)

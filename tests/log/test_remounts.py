@@ -36,7 +36,7 @@ def fill_volume(flush: str = "ack", *, has_id: bool = True) -> tuple[MemoryDisk,
     for value in SYNCED:
         append(log, value)
     log.advance_high_watermark(log.sync())
-    disk.sync_file_system(str(DIRECTORY))
+    disk.sync_all(str(DIRECTORY))
     return disk, log
 
 

@@ -49,7 +49,7 @@ def expire_tombstones(log: Log) -> set[bytes | None]:
 @CUTS
 def test_a_key_that_is_deleted_after_a_cut_stays_deleted(cut, offset: int) -> None:
     log = fill_and_compact(disk := MemoryDisk())
-    log.store.files.sync_file_system(str(DIRECTORY))
+    log.store.files.sync_all(str(DIRECTORY))
     cut(log, offset)
     delete_key(log)
     append(log, *[b"new"] * END)
@@ -115,7 +115,7 @@ def test_a_start_lowers_a_recovery_point_above_the_end() -> None:
     append(log, b"removed")
     log.close()
     disk.names[log.store.path(log.active_segment.name + names.LOG)].cut(size)
-    disk.sync_file_system(str(DIRECTORY))
+    disk.sync_all(str(DIRECTORY))
     append(open_log(disk), b"never synced")
     disk.crash_host("zeroed", "kept")
     assert records_of(open_log(disk)) == {0: b"kept"}
@@ -128,7 +128,7 @@ def test_a_truncation_syncs_the_synced_end_that_a_killed_process_has_lowered() -
     append(log, b"removed")
     log.sync()
     log.durability.advance_saved_synced_end()
-    disk.sync_file_system(str(DIRECTORY))
+    disk.sync_all(str(DIRECTORY))
     disk.names[log.store.path(names.SYNCED_END)].write(0, checkpoints.encode_synced_end(1))
     disk.crash_process()
     log = open_log(disk)
@@ -143,7 +143,7 @@ def test_a_power_cut_does_not_bring_back_the_checkpoint_that_a_start_has_dropped
     log.reset(0)
     log.store.replace(names.CLEANER, checkpoints.encode_offset(END), durable=True)
     log.store.replace(names.GAPS_END, checkpoints.encode_synced_end(END), durable=True)
-    disk.sync_file_system(str(DIRECTORY))
+    disk.sync_all(str(DIRECTORY))
     disk.crash_process()
     delete_key(log := open_compacted(disk))
     append(log, *[b"new"] * END)
@@ -155,7 +155,7 @@ def test_a_power_cut_does_not_bring_back_the_checkpoint_that_a_start_has_dropped
 
 def test_a_start_syncs_the_checkpoint_that_a_killed_truncation_has_dropped(monkeypatch) -> None:
     log = fill_and_compact(disk := MemoryDisk())
-    disk.sync_file_system(str(DIRECTORY))
+    disk.sync_all(str(DIRECTORY))
     rename = disk.rename
 
     def rename_and_die(source, target):

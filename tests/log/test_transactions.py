@@ -290,7 +290,7 @@ class Life:
             self.log.advance_high_watermark(self.floor)
             if self.log.end_offset < given:
                 # Otherwise a power cut could undo an interrupted truncation, which the list does not allow for.
-                disk.sync_file_system(str(DIRECTORY))
+                disk.sync_all(str(DIRECTORY))
         del self.given[self.log.end_offset :]
 
     def check(self, log: Log) -> None:

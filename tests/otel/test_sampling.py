@@ -25,7 +25,7 @@ def relay(watch: Watch, headers: Headers, source: trace.Tracer | None = None) ->
     handling = tracer.process("g", "in", 0, 0, headers)
     handling.enter()
     sending, sent = tracer.send("out", ())
-    sending.set_record_position(0, 0)
+    sending.stored(0, 0)
     sending.end()
     handling.end()
     return sent

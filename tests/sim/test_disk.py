@@ -18,7 +18,7 @@ def outcomes(change: Callable[[ProcessFiles], object], look: Callable[[HostDisk]
         disk.make("/data")
         files.mkdir("/data/log")
         files.open("/data/log/a", os.O_CREAT)
-        files.sync_file_system("/data")
+        files.sync_all("/data")
         change(files)
         disk.lose_power()
         found.add(look(disk))

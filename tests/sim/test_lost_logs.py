@@ -58,7 +58,7 @@ def test_a_replica_that_returns_first_after_a_power_cut_makes_way_for_a_sound_on
     [sound] = stage.others
     stage.down(sound)
     stage.wait(lambda: stage.isr == [stage.first])
-    ProcessFiles(stage.hosts[stage.first].disk).sync_file_system(DATA)
+    ProcessFiles(stage.hosts[stage.first].disk).sync_all(DATA)
     host = stage.down(stage.first, power=True)
     stage.wait(lambda: not stage.isr)
     lose(stage, stage.first, what)

@@ -68,8 +68,8 @@ def sync_and_write_marker(data_dir: Path, directory_id: str, files: Files = DISK
 def _sync_file_system(files: Files, directory: str) -> int | None:
     """Sync the file system of this directory. Returns its device; None if each file needs a sync of its own."""
     try:
-        if files.can_sync_file_system(directory):
-            files.sync_file_system(directory)
+        if files.can_sync_all(directory):
+            files.sync_all(directory)
             return files.identity_at(directory)[0]
     except OSError as error:
         log.warning("%s: its file system cannot be synced as a whole: %s", directory, error)

@@ -20,7 +20,7 @@ from logeion.console.steering import DESTROYING, Fault
 from ..files.large_files import LargeFiles
 from ..loop.clock import clock
 
-SYNCS = ("fdatasync", "sync_dir", "sync_file_system", "check_writeback_error")
+SYNCS = ("fdatasync", "sync_dir", "sync_all", "check_writeback_error")
 WRITES = ("pwritev", "copy")
 # The operations that each fault hits, and their error. Without an error they are slow.
 DISK: dict[str, tuple[tuple[str, ...], int]] = {

@@ -77,24 +77,24 @@ class Files:
         loop_guard.warn_if_sync_forbidden()
         host.sync_data(fd)
 
-    def start_writeback(self, fd: int) -> None:
+    def begin_writing(self, fd: int) -> None:
         """Let the kernel begin to write the file's bytes, so that a later ``fdatasync`` takes less time.
 
         This makes nothing durable and reports no error: ``fdatasync`` does.
         """
-        host.start_writeback(fd)
+        host.begin_writing(fd)
 
-    def can_sync_file_system(self, path: str) -> bool:
-        """Whether ``sync_file_system`` can be relied on for the file system of this directory."""
-        return host.can_sync_file_system(path)
+    def can_sync_all(self, path: str) -> bool:
+        """Whether ``sync_all`` can be relied on for the file system of this directory."""
+        return host.can_sync_all(path)
 
-    def sync_file_system(self, path: str) -> None:
+    def sync_all(self, path: str) -> None:
         """Wait until all files and names of the file system that has this directory are on the device.
 
         An error may be that of any file. ``check_writeback_error`` tells it for each file.
         """
         loop_guard.warn_if_sync_forbidden()
-        host.sync_file_system(path)
+        host.sync_all(path)
 
     def check_writeback_error(self, fd: int) -> None:
         """Raise the error with which the system could not write this file's bytes, if there was one since the file was

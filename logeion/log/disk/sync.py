@@ -57,7 +57,7 @@ class SyncHandle:
     def start_writeback(self) -> None:
         """Let the kernel begin to write, so that ``run`` takes less time."""
         for fd, _path in self._descriptors:
-            self._files.start_writeback(fd)
+            self._files.begin_writing(fd)
 
     def run(self) -> None:
         """Wait for the device. Raises ``StorageError``, which is final for the log."""

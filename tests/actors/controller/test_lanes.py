@@ -518,7 +518,7 @@ async def test_a_stale_address_is_dialled_again_and_the_voter_there_does_not_mis
 
     with (
         mock.patch("logeion.actors.lanes.cluster_port.resolve_host", resolve),
-        mock.patch.object(other.shell.probe, "on_lane_broken") as broken,
+        mock.patch.object(other.shell.probe, "broken") as broken,
     ):
         moved.kill()
         await moved.start()

@@ -120,7 +120,7 @@ def test_a_probe_asks_again_whatever_a_dying_port_has_said(dying: bool | Excepti
             on_killed=lambda node: verdicts.append("killed"),
             on_gone=lambda node: verdicts.append("gone"),
         )
-        probe.on_lane_broken(2, by_peer=True)
+        probe.broken(2, by_peer=True)
         await asyncio.gather(*probe.tasks)
 
     waiting_clock.run(test())

@@ -14,7 +14,7 @@ def beats(sessions: Sessions, node: int, now: float, pause: float, count: int) -
 
 def test_a_node_whose_heartbeats_come_late_gets_more_time_and_less_again() -> None:
     sessions = Sessions(1.0)
-    sessions.start_all([1], 0.0)
+    sessions.begin([1], 0.0)
     now = beats(sessions, 1, 0.0, 0.1, 20)
     assert not sessions.is_alive(1, now + 1.0)
     now = beats(sessions, 1, now, 0.8, 2)  # the machine is overloaded
@@ -25,7 +25,7 @@ def test_a_node_whose_heartbeats_come_late_gets_more_time_and_less_again() -> No
 
 def test_a_node_that_registers_anew_gets_no_credit_for_having_been_away() -> None:
     sessions = Sessions(1.0)
-    sessions.start_all([1], 0.0)
+    sessions.begin([1], 0.0)
     sessions.on_heartbeat(1, 0.1)
     sessions.on_node_registered(1, 60.0)
     assert not sessions.is_alive(1, 61.0)
@@ -35,7 +35,7 @@ def test_a_node_that_registers_anew_gets_no_credit_for_having_been_away() -> Non
 
 def test_one_outage_only_doubles_a_session_and_many_reach_the_limit() -> None:
     sessions = Sessions(1.0)
-    sessions.start_all([1], 0.0)
+    sessions.begin([1], 0.0)
     now = beats(sessions, 1, 0.0, 30.0, 1)
     assert sessions.is_alive(1, now + 1.9) and not sessions.is_alive(1, now + 2.1)
     now = beats(sessions, 1, now, 30.0, 5)

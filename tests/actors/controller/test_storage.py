@@ -499,7 +499,7 @@ def test_a_lost_volume_costs_only_the_entry_that_was_not_synced(damaged: bool) -
     disk.device.is_remote = True
     storage, _ = opened(Path("/data"), disk)
     storage.apply_writes([AppendLog([first])])
-    disk.sync_file_system("/data")
+    disk.sync_all("/data")
     segment = disk.names[f"/data/{DIRECTORY}/{0:020d}.log"]
     segment.write(len(segment.data) - 10 * damaged, bytes(100))
     disk.crash_host("kept", "kept")

@@ -181,10 +181,10 @@ def test_a_stop_is_not_clean_if_something_could_not_be_synced(tmp_path: Path) ->
 class AllAtOnce(Counting):
     """A file system that can be synced as a whole. The file ``unwritten`` did not reach the device."""
 
-    def can_sync_file_system(self, path: str) -> bool:
+    def can_sync_all(self, path: str) -> bool:
         return True
 
-    def sync_file_system(self, path: str) -> None:
+    def sync_all(self, path: str) -> None:
         self.synced.append("all")
 
     def check_writeback_error(self, fd: int) -> None:

@@ -62,7 +62,7 @@ def test_new_logs_are_durable_by_the_same_call(world: SyncWorld) -> None:
 
 
 def test_new_logs_that_a_late_turn_leaves_to_the_next_are_durable(world, monkeypatch):
-    monkeypatch.setattr(world.disk, "can_sync_file_system", lambda path: False)
+    monkeypatch.setattr(world.disk, "can_sync_all", lambda path: False)
     served = world.serve(3)
     for replica in served:
         replica.produce(b"first")
@@ -116,7 +116,7 @@ def test_each_file_is_synced_where_one_call_would_not_do(
     world: SyncWorld, why: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if why == "file system":
-        monkeypatch.setattr(world.disk, "can_sync_file_system", lambda path: False)
+        monkeypatch.setattr(world.disk, "can_sync_all", lambda path: False)
     served = world.serve(3)
     if why == "two volumes":
         served[2].syncer.device = 7
@@ -153,7 +153,7 @@ def test_a_few_dirty_megabytes_are_written_along_but_not_again_and_again(
 def test_only_the_log_whose_bytes_were_not_written_is_lost(
     world: SyncWorld, together: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(world.disk, "can_sync_file_system", lambda path: together)
+    monkeypatch.setattr(world.disk, "can_sync_all", lambda path: together)
     served = world.serve(3)
     quiet(served, world)
     world.disk.fail("sync", f"orders-1/{0:020d}.log", errno.EIO)
@@ -280,7 +280,7 @@ class HangingFiles(Files):
         self._paths[own] = self._paths[fd]
         return own
 
-    def can_sync_file_system(self, path: str) -> bool:
+    def can_sync_all(self, path: str) -> bool:
         return False
 
     def fdatasync(self, fd: int) -> None:
@@ -369,7 +369,7 @@ def _life(disk: MemoryDisk, durable: dict[str, int]) -> None:
 def test_no_crash_point_of_shared_syncs_loses_what_a_log_was_told(together: bool) -> None:
     def crashed_at(step: int | None) -> tuple[MemoryDisk, dict[str, int]]:
         disk, durable = MemoryDisk(), dict[str, int]()
-        disk.can_sync_file_system = lambda path: together  # type: ignore[method-assign]
+        disk.can_sync_all = lambda path: together  # type: ignore[method-assign]
         disk.crash_at = step
         try:
             _life(disk, durable)
@@ -453,12 +453,12 @@ def test_logs_that_have_rolled_share_a_sync_for_which_no_other_log_waits() -> No
 @pytest.mark.parametrize("together", [False, True])
 @pytest.mark.parametrize(("logs", "each_s", "slow"), [(40, 0.004, False), (3, 0.2, True)])
 def test_only_slow_syncs_show_a_slow_disk(world, monkeypatch, together, logs, each_s, slow):
-    monkeypatch.setattr(world.disk, "can_sync_file_system", lambda path: together)
+    monkeypatch.setattr(world.disk, "can_sync_all", lambda path: together)
     quiet(served := world.serve(logs), world)
     spent, time = [], world.system.loop.time
     monkeypatch.setattr(world.system.loop, "time", lambda: time() + sum(spent))
     monkeypatch.setattr(world.disk, "fdatasync", lambda fd: spent.append(each_s))
-    monkeypatch.setattr(world.disk, "sync_file_system", lambda path: spent.append(logs * each_s))
+    monkeypatch.setattr(world.disk, "sync_all", lambda path: spent.append(logs * each_s))
     for _ in range(3):
         quiet(served, world)
     assert (world.syncs.times.typical_wait_s(world.system.loop.time()) > 0.1) == slow

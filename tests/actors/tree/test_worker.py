@@ -66,7 +66,7 @@ async def test_a_new_node_hears_which_incarnations_were_used(tmp_path: Path, mon
         worker.dispatch(None, 0, StopActor(actor=start(worker, incarnation), incarnation=incarnation, force=True))
     assert not worker.residents
     worker.node_lane = NodeLane()  # type: ignore[assignment]
-    worker.on_node_lane_opened()
+    worker.on_node_lane()
     assert NodeLane.said == [ActorsListed(actors=[], highest=7)]
 
 

@@ -218,10 +218,10 @@ class ProcessFiles(MemoryFiles):
     def is_cached(self, fd: int, position: int, size: int) -> bool:
         return self.device.chance.random() < 0.9
 
-    def can_sync_file_system(self, path: str) -> bool:
+    def can_sync_all(self, path: str) -> bool:
         return self.device.has_syncfs
 
-    def sync_file_system(self, path: str) -> None:
+    def sync_all(self, path: str) -> None:
         """On a ``broken`` disk this fails, and leaves the pages dirty. Each file's own sync then tells its result."""
         self.on_sync()
         self._change("sync_all", path)
