@@ -102,7 +102,7 @@ class Batches(Component):
             self._committed = read_committed
             self.clear_header_cache()
         with contextlib.suppress(OSError):
-            if not self._state_file.unchanged() and (state := self._state_file.read()) is not None:
+            if not self._state_file.is_unchanged() and (state := self._state_file.read()) is not None:
                 self.update_log_state(state)
 
     def clear_header_cache(self) -> None:

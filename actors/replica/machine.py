@@ -123,7 +123,7 @@ class Reset:
 class Skip:
     """Ask the store for the state at its remote end, which must reach ``offset``.
 
-    If the dial ``is_current_connection`` after that, begin anew at the remote end and call ``on_truncated``, or call
+    If ``is_current_connection`` is true after that, begin anew at the remote end and call ``on_truncated``, or call
     ``on_skip_failed``.
     """
 

@@ -124,7 +124,7 @@ class StateReader:
             return
         self._files, self._pread = files, files.pread
 
-    def unchanged(self) -> bool:
+    def is_unchanged(self) -> bool:
         """Whether the file is as ``read`` found it last. Raises ``OSError``."""
         return self._pread(self._fd, SIZE, 0) == self._seen
 

@@ -76,7 +76,7 @@ class Producer(CoreProducer):
 
     @classmethod
     def of(cls, cluster: Cluster, left: OpenClients, settings: Mapping[str, Any]) -> Producer:
-        """Internal: a producer on a shared connection, from settings that are already ``validate_settings``. Raises
+        """Internal: a producer on a shared connection, from settings that are already validated. Raises
         ConfigError."""
         self = cls.__new__(cls)
         CoreProducer.__init__(self, cluster, **settings)
@@ -244,7 +244,7 @@ class Consumer(Subscriber[K, V]):
         told: tuple[Callback | None, Callback | None, Callback | None],
         settings: Mapping[str, Any],
     ) -> Consumer[Any, Any]:
-        """Internal: a consumer on a shared connection, from settings that are already ``validate_settings``. Raises
+        """Internal: a consumer on a shared connection, from settings that are already validated. Raises
         ConfigError."""
         self = cls.__new__(cls)
         assigned, revoked, lost = told

@@ -186,7 +186,7 @@ class Background:
     def _shut_down_after_thread(self, last: threading.Thread) -> None:
         """Waits for the end of thread ``last``, then closes all clients and stops the loop.
 
-        For a ``skips_exit_handlers`` process: Python calls no exit handlers there, and this loop's thread would keep it
+        Only if ``skips_exit_handlers``: Python calls no exit handlers there, and this loop's thread would keep it
         alive.
         """
         last.join()
@@ -288,7 +288,7 @@ def get_background_loop() -> Background:
 def start_own_cluster(settings: dict[str, Any]) -> tuple[Background, Cluster]:
     """The background loop and a started cluster, for a producer, consumer or admin client with its own connection.
 
-    Removes the cluster's own settings from ``settings``, which are already ``validate_settings``. Raises ConfigError,
+    Removes the cluster's own settings from ``settings``, which are already validated. Raises ConfigError,
     ConnectError.
     """
     loop = get_background_loop()

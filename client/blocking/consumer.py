@@ -148,7 +148,7 @@ class Consumer(Generic[K, V]):
         told: tuple[Callback | None, Callback | None, Callback | None],
         settings: dict[str, Any],
     ) -> Consumer[Any, Any]:
-        """Internal: a consumer on a shared connection, from settings that are already ``validate_settings``. Raises
+        """Internal: a consumer on a shared connection, from settings that are already validated. Raises
         ConfigError."""
         self = cls.__new__(cls)
         self._initialize(cluster, background, topics, told, settings)

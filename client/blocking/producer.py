@@ -259,7 +259,7 @@ class Producer:
 
     @classmethod
     def of(cls, cluster: Cluster, background: Background, settings: dict[str, Any]) -> Producer:
-        """Internal: a producer on a shared connection, from settings that are already ``validate_settings``. Raises
+        """Internal: a producer on a shared connection, from settings that are already validated. Raises
         ConfigError."""
         self = cls.__new__(cls)
         self._initialize(cluster, background, settings)

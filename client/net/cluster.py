@@ -473,7 +473,7 @@ def combine_connect_errors(failures: list[ConnectError]) -> ConnectError:
 def build_standalone_cluster(settings: dict[str, Any]) -> Cluster:
     """A cluster, not connected yet, for a producer, consumer or admin client with its own connection.
 
-    Removes the cluster's own settings from ``settings``, which are already ``validate_settings``. Raises ConfigError.
+    Removes the cluster's own settings from ``settings``, which are already validated. Raises ConfigError.
     """
     bootstrap, options = cluster_settings(merge_with_profile(settings))
     cluster = Cluster(bootstrap, **options)

@@ -149,7 +149,7 @@ class WorkerMachine:
         return now < self._burst_until
 
     def take_job_in_burst(self, now: float) -> Lock | None:
-        """``take_job`` for any thread. None: the program must ``add_job_waiter``."""
+        """``take_job`` for any thread. None: the program must call ``add_job_waiter``."""
         # A retried job may be one that kills its process, so the outcomes before it must not wait.
         return (
             self.take_job(now)

@@ -42,7 +42,7 @@ class Worker:
     """A share group's member, with its locks. All methods but ``queue_call_threadsafe`` run in the client's loop."""
 
     def __init__(self, cluster: Cluster, group: str, topics: Sequence[str], settings: Mapping[str, Any]) -> None:
-        """``settings`` are already ``validate_settings``. Raises ConfigError."""
+        """``settings`` are already validated. Raises ConfigError."""
         if not group or not isinstance(group, str):
             raise ConfigError(f"group={group!r}: a queue needs the name of its group")
         if not topics:

@@ -36,7 +36,7 @@ class Pace:
         self._ends, self._renewing = self._loop.time() + STEP_S, False
 
     def is_time_slice_over(self) -> bool:
-        """Whether the request must ``yield_to_loop``."""
+        """Whether the request must call ``yield_to_loop``."""
         return self._loop.time() > self._ends
 
     async def yield_to_loop(self) -> None:

@@ -254,7 +254,7 @@ class FetchSource:
             self._state_file.open(self._all.descriptors.files, self.view.directory)
             self._file_status = FileStatus.UNUSABLE
         try:
-            if not self._state_file.unchanged():
+            if not self._state_file.is_unchanged():
                 self._read_state_file()
         except OSError:
             return False

@@ -110,7 +110,7 @@ class ClusterView(Component):
         return (topic_id, partition) in self._offline
 
     def set_offline(self, key: Key, offline: bool) -> None:
-        """Note whether this partition is ``is_offline`` now."""
+        """Note whether this partition is offline now."""
         if offline != (key in self._offline):
             self._offline ^= {key}
             self._offline_changes += 1
