@@ -15,7 +15,7 @@ After any other failed append the content of the log is in doubt. So the actor e
     class CounterShell(StateLogShell):
         async def start(self):
             self.machine = CounterMachine()
-            await self.replay(await self.fence("counter"), self.machine.load)
+            await self.replay(await self.fence_other_writers("counter"), self.machine.load)
             self.listen("counter")
 
         @handles(Count)
@@ -24,7 +24,7 @@ After any other failed append the content of the log is in doubt. So the actor e
                 return self.writer.refusal
             records, answer = self.machine.handle(message)
             self.writer.write(records)
-            self.writer.when_committed(partial(lane.reply, request, answer))
+            self.writer.call_when_committed(partial(lane.reply, request, answer))
 """
 
 from __future__ import annotations
