@@ -375,7 +375,7 @@ def main(arguments: list[str] | None = None) -> int:
         try:
             figures = run(broker, options.frames, options.seed, options.connections)
         except AssertionError:
-            print(broker.tail(), file=sys.stderr)
+            print(broker.log_tail(), file=sys.stderr)
             raise
     commit = subprocess.run(["git", "rev-parse", "--short", "HEAD"], capture_output=True, text=True, check=False)
     about = {
