@@ -242,7 +242,7 @@ def test_cpu_time_is_read_as_each_system_writes_it(used: str, hundredths: int) -
 TREE = """
 import os, sys, time
 from logeion import host
-from logeion.actors.runtime.process.processes import end_descendants
+from logeion.actors.runtime.process.processes import kill_descendants
 
 def fork(depth):
     if child := os.fork():
@@ -263,7 +263,7 @@ host.become_tree_root()
 for _ in range(2):
     fork(1)
     input()
-    end_descendants()
+    kill_descendants()
     print("ended", flush=True)
 """
 
