@@ -57,7 +57,7 @@ class Restarts(msgspec.Struct):
         """Note an exit at ``now`` (monotonic seconds). Returns after how many seconds to restart; None: give up.
 
         >>> child = Restarts(Rule(by="a test", exits_max=3, free=2))
-        >>> [child.exited(at) for at in (0.0, 1.0, 2.0, 3.0)]
+        >>> [child.on_actor_exit(at) for at in (0.0, 1.0, 2.0, 3.0)]
         [0.0, 0.0, 0.1, None]
         """
         rule = self.rule

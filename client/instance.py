@@ -62,7 +62,8 @@ def bootstrap() -> str:
 def is_id_of_instance(given: str | None, instance: str) -> bool:
     """Whether a group instance id or a transactional id was made from the id of this instance.
 
-    >>> [belongs(given, "pay.a.1") for given in ("pay.a.1", "tx.pay.a.1", "pay.a.1-2", "pay.a.10", "re-pay.a.1")]
+    >>> ids = ("pay.a.1", "tx.pay.a.1", "pay.a.1-2", "pay.a.10", "re-pay.a.1")
+    >>> [is_id_of_instance(given, "pay.a.1") for given in ids]
     [True, True, True, False, False]
     """
     return re.search(rf"(?:^|\.){re.escape(instance)}(?:$|-)", given or "") is not None

@@ -142,7 +142,7 @@ def test_a_frozen_relay_publishes_nothing_old_when_it_wakes_up(
     save(db, topic, "b:last")  # SQLite gives this row the id of the first one
     awake.set()
     until(lambda: db.count("logeion_outbox") == 0, 30)
-    assert published(logeion_broker, topic) == ["a:old"] * (1 + (where == "delete")) + ["a:new", "b:last"]
+    assert published(logeion_broker, topic) == ["a:old"] * (1 + (where == "delete_by_event_ids")) + ["a:new", "b:last"]
 
 
 @on_all_at_release

@@ -125,7 +125,7 @@ def test_who_is_not_there_is_not_killed(tmp_path: Path, hung_s: float) -> None:
 
 
 def test_the_kill_of_a_process_that_does_not_end_logs_its_reason(caplog: pytest.LogCaptureFixture) -> None:
-    farewell = Mock(**{"looked.return_value": "it sleeps"})
+    farewell = Mock(**{"check_for_hang.return_value": "it sleeps"})
     child = Mock(pid=os.getpid())
     Supervisor._kill_stuck_children(Mock(_farewells={"gateway/1": farewell}, _children={"gateway/1": child}))
     child.signal.assert_called_once_with(signal.SIGKILL)
