@@ -23,7 +23,7 @@ def expand_home(path: str | os.PathLike[str]) -> str:
 def parse_key_value_pairs(text: str) -> dict[str, str]:
     """The pairs in ``KEY=VALUE,…``. A list may stand in brackets, as for kafka-configs. Raises ValueError.
 
-    >>> table("a=1, b=[x,y], c=x,y")
+    >>> parse_key_value_pairs("a=1, b=[x,y], c=x,y")
     {'a': '1', 'b': 'x,y', 'c': 'x,y'}
     """
     found = {}

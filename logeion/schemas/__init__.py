@@ -5,7 +5,7 @@ Server and client share this room. A format's libraries are imported when its fi
 >>> old = parse("AVRO", '{"type": "int"}')
 >>> old.text, old.decode(old.encode(7))
 ('"int"', 7)
->>> incompatibilities("BACKWARD", parse("AVRO", '"long"'), [(1, old)])
+>>> find_incompatibilities("BACKWARD", parse("AVRO", '"long"'), [(1, old)])
 []
 """
 

@@ -16,7 +16,7 @@ _TWO_BYTES: Final = struct.Struct("BB").pack
 def encode_uvarint(value: int) -> bytes:
     """The bytes of an unsigned varint, seven bits each, low ones first.
 
-    >>> uvarint(300).hex()
+    >>> encode_uvarint(300).hex()
     'ac02'
     """
     if 127 < value < 16_384:

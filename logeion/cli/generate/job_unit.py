@@ -75,7 +75,7 @@ def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, *
 def quote_for_systemd(word: str) -> str:
     r"""One argument of ``ExecStart``, in which systemd would replace ``%`` and ``$`` and read escapes.
 
-    >>> print(*map(quoted, ["--n=1", "a b", "100%", "$HOME", ";", "", "\n"]))
+    >>> print(*map(quote_for_systemd, ["--n=1", "a b", "100%", "$HOME", ";", "", "\n"]))
     --n=1 "a b" "100%%" "$$HOME" "\x3b" "" "\x0a"
     """
     if re.fullmatch(r"[\w@+=:,./-]+", word, re.ASCII):
